@@ -4,7 +4,7 @@
 #   docker run -p 9092:9092 -v milena:/var/lib/kafka/data milena
 #
 # Configure it with the KAFKA_* variables of Apache Kafka's image. For clients on other machines, add
-# -e KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://HOST:9092. See docs/deployment.md.
+# -e KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://HOST:9092. See docs/operations/deployment.md.
 ARG BASE=docker.io/library/debian:trixie-slim
 
 FROM $BASE AS build

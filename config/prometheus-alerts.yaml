@@ -1,5 +1,5 @@
 # Prometheus alert rules for Milena. They assume one scrape job per cluster.
-# See docs/monitoring.md. Test them with: promtool test rules config/prometheus-alerts.test.yaml
+# See docs/operations/monitoring.md. Test them with: promtool test rules config/prometheus-alerts.test.yaml
 groups:
   - name: milena
     rules:

@@ -108,8 +108,8 @@ pub use {milena_net as net, milena_telemetry as telemetry};
 mod manual {
     #[doc = include_str!("../docs/getting-started.md")]
     struct GettingStarted;
-    #[doc = include_str!("../docs/clients.md")]
+    #[doc = include_str!("../docs/guides/rust-client.md")]
     struct Clients;
-    #[doc = include_str!("../docs/embedding.md")]
+    #[doc = include_str!("../docs/guides/embedding.md")]
     struct Embedding;
 }

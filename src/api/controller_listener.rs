@@ -120,7 +120,7 @@ fn unauthorized_node(context: &RequestContext) -> Refused {
     Refused {
         code: ErrorCode::ClusterAuthorizationFailed,
         reason: if *principal == Principal::anonymous() {
-            "the node did not authenticate and lacks ClusterAction on the cluster; configure authentication between nodes as described in docs/security.md".to_owned()
+            "the node did not authenticate and lacks ClusterAction on the cluster; configure authentication between nodes as described in docs/operations/security.md".to_owned()
         } else {
             format!(
                 "{principal} lacks ClusterAction on the cluster; add it to super.users on every node"

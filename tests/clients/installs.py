@@ -369,7 +369,7 @@ def connect():
 def upgrade() -> tuple[list[str], dict[str, str]]:
     """Build the previous release from the repository's history, without optimization."""
     binary = CACHE / f"milena-{PREVIOUS_RELEASE}"
-    # A current librdkafka can hang when its group coordinator restarts; see docs/upgrading.md.
+    # A current librdkafka can hang when its group coordinator restarts; see docs/operations/upgrading.md.
     interpreter = python("upgrade-python", ["confluent-kafka==2.8.2"])
     if not binary.exists():
         with tempfile.TemporaryDirectory() as source:

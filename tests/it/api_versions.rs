@@ -1,5 +1,5 @@
 //! Compares the ApiVersions responses of both listeners with those recorded from Apache Kafka 4.4.
-//! docs/compatibility.md must list exactly the differences.
+//! docs/reference/protocol.md must list exactly the differences.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use crate::binary::{Client, Server};
 
-const PAGE: &str = include_str!("../../docs/compatibility.md");
+const PAGE: &str = include_str!("../../docs/reference/protocol.md");
 /// The recording of the `ask` suite. Its second line is the response to version 5.
 const KAFKA_BROKER: &str = include_str!("../clients/ask/expected/apiversions.txt");
 const KAFKA_CONTROLLER: &str = include_str!("../fixtures/kafka-4.4-controller-api-versions.json");
@@ -104,7 +104,7 @@ fn differences(listener: &str, kafka: &Offer, ours: &Offer) -> BTreeSet<Differen
 /// Reads the page's table. The second cell starts with the API key or the feature.
 fn documented() -> BTreeSet<Difference> {
     let (_, section) = PAGE
-        .split_once("### Differences in ApiVersions")
+        .split_once("## Differences in ApiVersions")
         .expect("the section");
     let rows = section.lines().skip_while(|line| !line.starts_with('|'));
     let mut listed = BTreeSet::new();
@@ -146,6 +146,6 @@ fn the_page_lists_every_difference_from_kafkas_api_versions() {
     let outdated: Vec<_> = listed.difference(&found).collect();
     assert!(
         missing.is_empty() && outdated.is_empty(),
-        "docs/compatibility.md lacks the differences {missing:?}, and lists {outdated:?} wrongly"
+        "docs/reference/protocol.md lacks the differences {missing:?}, and lists {outdated:?} wrongly"
     );
 }

@@ -1,8 +1,8 @@
-//! Checks that docs/compatibility.md lists exactly the supported requests.
+//! Checks that docs/reference/protocol.md lists exactly the supported requests.
 
 use milena::api::table::{API_TABLE, Row};
 
-const PAGE: &str = include_str!("../../docs/compatibility.md");
+const PAGE: &str = include_str!("../../docs/reference/protocol.md");
 
 fn line(row: &Row) -> String {
     let name = row.name.strip_suffix("Request").unwrap_or(row.name);
@@ -19,6 +19,6 @@ fn the_page_lists_every_request_with_its_versions() {
     let table = format!("| key | request | versions |\n|---|---|---|\n{rows}");
     assert!(
         PAGE.contains(&format!("\n{table}\n")),
-        "docs/compatibility.md should have this table:\n\n{table}"
+        "docs/reference/protocol.md should have this table:\n\n{table}"
     );
 }

@@ -9,6 +9,17 @@ use std::path::{Path, PathBuf};
 use crate::binary::TIMEOUT;
 use crate::workspace::{MILENA, Outcome, Workspace};
 
+/// The pages that the messages, alerts, charts and configuration files of releases name, each with
+/// the link that replaces it. Releases cannot change, so no entry may be removed.
+const MOVED_PAGES: &[(&str, &str)] = &[
+    ("docs/cluster.md", "operations/cluster.md"),
+    ("docs/deployment.md", "operations/deployment.md"),
+    ("docs/kubernetes.md", "operations/kubernetes.md"),
+    ("docs/monitoring.md", "operations/monitoring.md"),
+    ("docs/production.md", "operations/production.md"),
+    ("docs/security.md", "operations/security.md"),
+];
+
 /// Returns each line of a page with the info string of its code block, or `None` outside one.
 fn lines(page: &str) -> Vec<(Option<&str>, &str)> {
     let mut block = None;
@@ -87,14 +98,50 @@ fn the_getting_started_commands_do_what_the_page_says() {
     assert_eq!(total_lags, [0, 3], "{output}");
 }
 
+/// Returns the entries of a directory.
+fn entries(directory: impl AsRef<Path>) -> Vec<PathBuf> {
+    fs::read_dir(directory)
+        .expect("list the directory")
+        .map(|entry| entry.expect("read the entry").path())
+        .collect()
+}
+
+/// Returns the files in a directory and its subdirectories, except for build output.
+fn files_under(directory: impl AsRef<Path>) -> Vec<PathBuf> {
+    let mut files = Vec::new();
+    for path in entries(directory) {
+        if path.is_file() {
+            files.push(path);
+        } else if path.is_dir() && !path.ends_with("target") {
+            files.extend(files_under(path));
+        }
+    }
+    files
+}
+
 /// Returns the Markdown files of the manual.
 fn pages() -> Vec<PathBuf> {
-    [".", "docs", "docs/internals", "tests/clients"]
-        .iter()
-        .flat_map(|directory| fs::read_dir(directory).expect("list the directory"))
-        .map(|entry| entry.expect("read the entry").path())
+    [".", "config", "fuzz", "tests/clients", "tests/fixtures"]
+        .into_iter()
+        .flat_map(entries)
+        .chain(["docs", "benches"].into_iter().flat_map(files_under))
         .filter(|path| path.extension().is_some_and(|extension| extension == "md"))
         .collect()
+}
+
+/// Returns the targets of a page's links within the repository.
+fn links(page: &str) -> Vec<&str> {
+    lines(page)
+        .into_iter()
+        .filter(|(block, _)| block.is_none())
+        .flat_map(|(_, line)| line.split("](").skip(1))
+        .filter_map(|rest| rest.split(')').next())
+        .filter(|link| !link.contains("://"))
+        .collect()
+}
+
+fn has_moved(page: &Path) -> bool {
+    MOVED_PAGES.iter().any(|(old, _)| page == Path::new(old))
 }
 
 /// Whether a page has a heading from which GitHub derives this anchor.
@@ -114,13 +161,7 @@ fn every_link_leads_to_an_existing_file_and_heading() {
     let mut broken = Vec::new();
     for path in pages() {
         let page = read(&path);
-        let links = lines(&page)
-            .into_iter()
-            .filter(|(block, _)| block.is_none())
-            .flat_map(|(_, line)| line.split("](").skip(1))
-            .filter_map(|rest| rest.split(')').next())
-            .filter(|link| !link.contains("://"));
-        for link in links {
+        for link in links(&page) {
             let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
             let target = match file {
                 "" => path.clone(),
@@ -132,6 +173,58 @@ fn every_link_leads_to_an_existing_file_and_heading() {
         }
     }
     assert!(broken.is_empty(), "\n{}", broken.join("\n"));
+}
+
+#[test]
+fn the_index_lists_every_page() {
+    let index = read("docs/README.md");
+    let listed: Vec<PathBuf> = links(&index)
+        .into_iter()
+        .chain(["README.md"])
+        .map(|link| Path::new("docs").join(link))
+        .collect();
+    let missing: Vec<PathBuf> = pages()
+        .into_iter()
+        .filter(|page| page.starts_with("docs") && !has_moved(page) && !listed.contains(page))
+        .collect();
+    assert!(missing.is_empty(), "not in docs/README.md: {missing:?}");
+}
+
+#[test]
+fn the_pages_that_releases_name_lead_to_their_content() {
+    for (old, new) in MOVED_PAGES {
+        assert!(links(&read(old)).contains(new), "{old} must link to {new}");
+    }
+    for unmoved in ["config/reference.md", "docs/installing.md"] {
+        assert!(Path::new(unmoved).is_file(), "{unmoved} is missing");
+    }
+    // `milena storage recover-quorum` names this runbook by its title.
+    let runbooks = read("docs/operations/runbooks.md");
+    assert!(has_anchor(&runbooks, "the-quorum-is-lost"));
+}
+
+#[test]
+fn sources_and_shipped_files_name_current_pages() {
+    let files = ["src", "config", "deploy", "packaging"]
+        .into_iter()
+        .flat_map(files_under)
+        .chain([PathBuf::from("Containerfile")]);
+    let mut outdated = Vec::new();
+    for path in files {
+        let bytes = fs::read(&path).expect("read the file");
+        let text = String::from_utf8_lossy(&bytes);
+        let names = text
+            .split("docs/")
+            .skip(1)
+            .filter_map(|rest| rest.split_whitespace().next()?.split_once(".md"));
+        for (name, _) in names {
+            let page = PathBuf::from(format!("docs/{name}.md"));
+            if !page.is_file() || has_moved(&page) {
+                outdated.push(format!("{}: {}", path.display(), page.display()));
+            }
+        }
+    }
+    assert!(outdated.is_empty(), "\n{}", outdated.join("\n"));
 }
 
 #[test]

@@ -3,7 +3,7 @@
 
     generate_api.py RELEASE target/doc/milena*.json > tests/released/api_RELEASE.rs
 
-The input is rustdoc's JSON for that release; docs/testing.md has the command. The program imports every path, calls every
+The input is rustdoc's JSON for that release; docs/internals/testing.md has the command. The program imports every path, calls every
 function with its exact signature, builds every struct and variant, matches exhaustive enums without a wildcard, implements
 every trait with its required methods only, and requires every trait implementation.
 """

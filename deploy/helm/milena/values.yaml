@@ -1,4 +1,4 @@
-# docs/kubernetes.md explains these values, and which of them are fixed after the installation.
+# docs/operations/kubernetes.md explains these values, and which of them are fixed after the installation.
 
 image:
   # Required: the repository to which you pushed the image.
@@ -22,7 +22,7 @@ config: {}
 # Further variables of the container, in Kubernetes' format. `config` can refer to them as ${env:NAME}.
 env: []
 
-# A memory limit also limits the page cache. See docs/production.md.
+# A memory limit also limits the page cache. See docs/operations/production.md.
 resources:
   requests:
     cpu: "1"

@@ -1,5 +1,5 @@
-//! The HTTP routes through which a test controls `milena --ephemeral`. docs/test-broker.md lists
-//! them.
+//! The HTTP routes through which a test controls `milena --ephemeral`. docs/guides/test-broker.md
+//! lists them.
 //!
 //! Parameters are in the query string, and responses are JSON. A route responds once its change has
 //! taken effect. Invariant: the routes are served on loopback only, and never to a web page.

@@ -72,7 +72,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .deviates(MILENA_SPECIFIC),
     int("milena.open.files.max", "4096")
         .at_least(64)
-        .doc("The maximum number of segment files that are open at once. Beyond it, the least recently used file is closed. Unless it is set, it is a quarter of the process's limit on open files, and never more than half.")
+        .doc("The maximum number of segment files that are open at once. Beyond it, the least recently used file is closed. Unless it is set, it is a quarter of the process's limit on open files, and never more than half. The default is lower if `milena.memory.bytes` is small.")
         .deviates(MILENA_SPECIFIC),
     int("milena.requests.per.connection.max", "64")
         .between(1, 65_536)

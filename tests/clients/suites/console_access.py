@@ -184,7 +184,7 @@ def shared_console(browser: Browser) -> None:
         f"milena.console.oidc.client.id={CLIENT_ID}", f"milena.console.oidc.client.secret={CLIENT_SECRET}")
     subprocess.run(["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-keyout", "nginx.key", "-out", "nginx.crt",
                     "-subj", "/CN=ops.test", "-addext", "subjectAltName=IP:127.0.0.1"], check=True, capture_output=True)
-    location = (harness.ROOT / "docs/console.md").read_text().partition("```nginx\n")[2].partition("```")[0].replace("9555", str(port))
+    location = (harness.ROOT / "docs/guides/console.md").read_text().partition("```nginx\n")[2].partition("```")[0].replace("9555", str(port))
     Nginx(front, f"listen 127.0.0.1:{front} ssl; ssl_certificate {HERE}/nginx.crt; ssl_certificate_key {HERE}/nginx.key; {location}")
     site = Site(browser, port, {"bootstrap.servers": node.bootstrap, "log_level": 0, **ALICE}, url)
     with check("behind nginx: wrong passwords lock out only that user at that address"):

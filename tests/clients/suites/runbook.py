@@ -1,4 +1,4 @@
-"""The commands of docs/runbooks.md, and clusters that look like the one in its examples."""
+"""The commands of docs/operations/runbooks.md, and clusters that look like the one in its examples."""
 import json
 import os
 import pathlib
@@ -8,11 +8,11 @@ import harness
 from checks import equal, true
 from harness import Node, form, start, wait_until
 
-TEXT = (harness.ROOT / "docs/runbooks.md").read_text()
+TEXT = (harness.ROOT / "docs/operations/runbooks.md").read_text()
 # A loop, or a line with its continuation lines.
 COMMAND = re.compile(r"for (?s:.*?)\n *done.*|\S(?:.*\\\n)*.*")
 # The settings that pause retention and compaction.
-PAUSE = re.findall(r"### Pausing retention.*?```properties\n(.*?)```", (harness.ROOT / "docs/operating.md").read_text(), flags=re.DOTALL)[0]
+PAUSE = re.findall(r"### Pausing retention.*?```properties\n(.*?)```", (harness.ROOT / "docs/operations/broker.md").read_text(), flags=re.DOTALL)[0]
 PARTITIONS = 3
 PLAIN = 'org.apache.kafka.common.security.plain.PlainLoginModule required username="root" password="secret" user_root="secret";'
 LOGINS = {"listener.security.protocol.map": "CONTROLLER:SASL_PLAINTEXT,PLAINTEXT:SASL_PLAINTEXT", "sasl.enabled.mechanisms": "PLAIN",

@@ -68,7 +68,7 @@
   {{- with lookup "v1" "PersistentVolumeClaim" $namespace (printf "data-%s-%d" $name $id) }}
     {{- $nodes := dig "annotations" "milena/nodes" (ternary $.Values.nodes 3 (eq $id 0)) .metadata }}
     {{- if ne (int $nodes) (int $.Values.nodes) }}
-      {{- fail (printf "nodes cannot change from %v to %v, because the claim %s holds the voters and replicas of that cluster; docs/kubernetes.md describes how to grow one node to three, or to mirror the data" $nodes $.Values.nodes .metadata.name) }}
+      {{- fail (printf "nodes cannot change from %v to %v, because the claim %s holds the voters and replicas of that cluster; docs/operations/kubernetes.md describes how to grow one node to three, or to mirror the data" $nodes $.Values.nodes .metadata.name) }}
     {{- end }}
   {{- end }}
 {{- end }}
@@ -81,7 +81,7 @@
   {{- if ne $installed $protocol }}
     {{- fail (printf "the protocol cannot change from %s to %s in a rollout, because the nodes could not reach each other; restore tls.secret and sasl.secret, or uninstall and install again, which keeps the volumes" $installed $protocol) }}
   {{- else if ne $size $.Values.storage.size }}
-    {{- fail (printf "storage.size cannot change from %s in an upgrade; expand the volumes as docs/kubernetes.md describes" $size) }}
+    {{- fail (printf "storage.size cannot change from %s in an upgrade; expand the volumes as docs/operations/kubernetes.md describes" $size) }}
   {{- else if ne (get $claim.spec "storageClassName") $.Values.storage.className }}
     {{- fail (printf "storage.className cannot change from %q, because the volumes exist" (get $claim.spec "storageClassName")) }}
   {{- end }}

@@ -1,4 +1,4 @@
-"""Follows docs/migration.md: runs its shell blocks as written, to move a producer and a consumer group from Apache Kafka."""
+"""Follows docs/guides/migration.md: runs its shell blocks as written, to move a producer and a consumer group from Apache Kafka."""
 import os
 import pathlib
 import re
@@ -14,7 +14,7 @@ from harness import kafka
 from programs import BROKERS
 from support import Cluster, announce, apache_kafka, eventually, jar_version, java, output_of, same_sequence, started
 
-GUIDE = (harness.ROOT / "docs" / "migration.md").read_text()
+GUIDE = (harness.ROOT / "docs" / "guides" / "migration.md").read_text()
 CONFIGURE, START, REMAINING, KAFKA_GROUPS, MILENA_GROUPS, CLEAN_UP = re.findall(r"^```sh\n(.*?)^```", GUIDE, re.DOTALL | re.MULTILINE)
 (NOTHING_REMAINS,) = re.findall(r"^```text\n(.*?)^```", GUIDE, re.DOTALL | re.MULTILINE)
 TOPICS = ["orders", "payments"]

@@ -25,7 +25,7 @@ from issuer import Issuer
 from registry_node import Node, fixed
 
 HERE = pathlib.Path(__file__).parent
-MANUAL = (harness.ROOT / "docs/schema-registry.md").read_text()
+MANUAL = (harness.ROOT / "docs/guides/schema-registry.md").read_text()
 
 
 def clients(name: str, writer: Node, reader: Node) -> None:
