@@ -122,7 +122,7 @@ def lag_monitor() -> Suite:
     return script("lag_monitor", LAG_MONITOR=program)
 
 
-# In the order of the table in docs/guides/integrations.md.
+# In the order of the table in docs/reference/tested-integrations.md.
 SUITES: dict[str, Callable[[], Suite]] = {
     "mirror-maker": lambda: java_script("mirror_maker", jars("mirror-maker", MIRROR_MAKER)),
     "migration": migration,

@@ -1,4 +1,4 @@
-"""Clusters that have lost their quorum are recovered as docs/operations/runbooks.md describes, and keep every acknowledged record."""
+"""Clusters that have lost their quorum are recovered as docs/operations/quorum-recovery.md describes, and keep every acknowledged record."""
 import json
 import re
 import shutil

@@ -1,4 +1,4 @@
-"""The commands of docs/operations/runbooks.md, and clusters that look like the one in its examples."""
+"""The commands of the runbooks in docs/operations, and clusters that look like the one in their examples."""
 import json
 import os
 import pathlib
@@ -8,11 +8,12 @@ import harness
 from checks import equal, true
 from harness import Node, form, start, wait_until
 
-TEXT = (harness.ROOT / "docs/operations/runbooks.md").read_text()
+PAGES = ["runbooks.md", "quorum-recovery.md", "backup.md"]
+TEXT = "\n".join((harness.ROOT / "docs/operations" / page).read_text() for page in PAGES)
 # A loop, or a line with its continuation lines.
 COMMAND = re.compile(r"for (?s:.*?)\n *done.*|\S(?:.*\\\n)*.*")
 # The settings that pause retention and compaction.
-PAUSE = re.findall(r"### Pausing retention.*?```properties\n(.*?)```", (harness.ROOT / "docs/operations/broker.md").read_text(), flags=re.DOTALL)[0]
+PAUSE = re.findall(r"## Pausing retention.*?```properties\n(.*?)```", TEXT, flags=re.DOTALL)[0]
 PARTITIONS = 3
 PLAIN = 'org.apache.kafka.common.security.plain.PlainLoginModule required username="root" password="secret" user_root="secret";'
 LOGINS = {"listener.security.protocol.map": "CONTROLLER:SASL_PLAINTEXT,PLAINTEXT:SASL_PLAINTEXT", "sasl.enabled.mechanisms": "PLAIN",
@@ -31,6 +32,7 @@ def commands_by_section() -> dict[str, list[str]]:
     sections = re.split(r"^#+ (.*)$", TEXT, flags=re.MULTILINE)
     found = {}
     for heading, text in zip(sections[1::2], sections[2::2], strict=True):
+        true(heading not in found, f"two runbooks have the heading {heading!r}")
         blocks = re.findall(r"```sh\n(.*?)```", text, flags=re.DOTALL)
         lines = [command for block in blocks for command in COMMAND.findall(block)]
         found[heading] = lines + re.findall(r"\| `(milena [^`]*)` \|$", text, flags=re.MULTILINE)

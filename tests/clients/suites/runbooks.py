@@ -20,6 +20,7 @@ FULL = "A disk is full"
 METADATA_DISK = "The only disk, or the metadata disk"
 QUORUM = "The quorum is lost"
 MAJORITY = "A majority of the voters have lost their disks"
+MISSING_TOPIC = "Recovering a missing topic"
 TRUNCATED = "Records were truncated"
 LAG = "Consumer lag is growing"
 TRANSACTION = "A transaction hangs"
@@ -230,14 +231,14 @@ with check("retention deletes nothing after a recovery from a log that lacks a t
     three.stop()
     site.shell(f"mkdir originals && mv {three.data_dir}/orders-* originals")
     start(three)
-    has(site.type(MAJORITY, "tail -n 1", values={"orders-0": "orders-1"}), "lastOffset: 99 ", "partitionLeaderEpoch: ")
-    site.type(MAJORITY, "retention.bytes=-1")
+    has(site.type(MISSING_TOPIC, "tail -n 1", values={"orders-0": "orders-1"}), "lastOffset: 99 ", "partitionLeaderEpoch: ")
+    site.type(MISSING_TOPIC, "retention.bytes=-1")
     three.stop()
     site.shell(f"cp -r originals/* {three.data_dir} && rm {three.data_dir}/orders-*/partition.metadata")
     start(three)
     topic_id = site.shell("cat originals/orders-0/partition.metadata").split()[-1]
-    site.type(MAJORITY, "mkdir orders-0")
-    site.type(MAJORITY, "> tiered.json", values={"topics/TOPIC_ID": f"{STORE}/topics/{topic_id}"})
+    site.type(MISSING_TOPIC, "mkdir orders-0")
+    site.type(MISSING_TOPIC, "> tiered.json", values={"topics/TOPIC_ID": f"{STORE}/topics/{topic_id}"})
     site.type(TRUNCATED, "< truncated.json", values={"truncated.json": "tiered.json"})
 
     # The expiry of a newer record shows that retention has run.

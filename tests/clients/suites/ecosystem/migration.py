@@ -104,7 +104,7 @@ application = Application(source)
 output_of(*SHELL, CONFIGURE)
 mirror_maker = started("mirror-maker", [*SHELL, START])
 
-with check("the [migration guide](migration.md) copies live topics and their configuration, without aborted records"):
+with check("the [migration guide](../guides/migration.md) copies live topics and their configuration, without aborted records"):
     eventually("the payments are copied", lambda: server.ends("payments"), [20], mirror_maker)
     eventually("orders are copied", lambda: sum(server.ends("orders")) > 20, program=mirror_maker)
     # While MirrorMaker is paused, the guide's command must show records that remain.
