@@ -1,4 +1,4 @@
-"""Follows docs/migration.md: runs its shell blocks as written, to move a producer and a consumer group from Apache Kafka."""
+"""Follows docs/guides/migration.md: runs its shell blocks as written, to move a producer and a consumer group from Apache Kafka."""
 import os
 import pathlib
 import re
@@ -14,7 +14,7 @@ from harness import kafka
 from programs import BROKERS
 from support import Cluster, announce, apache_kafka, eventually, jar_version, java, output_of, same_sequence, started
 
-GUIDE = (harness.ROOT / "docs" / "migration.md").read_text()
+GUIDE = (harness.ROOT / "docs" / "guides" / "migration.md").read_text()
 CONFIGURE, START, REMAINING, KAFKA_GROUPS, MILENA_GROUPS, CLEAN_UP = re.findall(r"^```sh\n(.*?)^```", GUIDE, re.DOTALL | re.MULTILINE)
 (NOTHING_REMAINS,) = re.findall(r"^```text\n(.*?)^```", GUIDE, re.DOTALL | re.MULTILINE)
 TOPICS = ["orders", "payments"]
@@ -104,7 +104,7 @@ application = Application(source)
 output_of(*SHELL, CONFIGURE)
 mirror_maker = started("mirror-maker", [*SHELL, START])
 
-with check("the [migration guide](migration.md) copies live topics and their configuration, without aborted records"):
+with check("the [migration guide](../guides/migration.md) copies live topics and their configuration, without aborted records"):
     eventually("the payments are copied", lambda: server.ends("payments"), [20], mirror_maker)
     eventually("orders are copied", lambda: sum(server.ends("orders")) > 20, program=mirror_maker)
     # While MirrorMaker is paused, the guide's command must show records that remain.
