@@ -21,7 +21,7 @@ PYTHONPATH = f"{SUITES_DIR}:{HERE}"
 PYTHON_PACKAGES = ["confluent-kafka==2.16.1", "kafka-python==3.0.12", "aiokafka==0.14.0", "lz4==4.4.5", "python-snappy==0.7.3",
                    "zstandard==0.25.0", "cramjam==2.14.0"]
 KAFKAJS = "2.2.4"
-PREVIOUS_RELEASE = "41ceba59"
+PREVIOUS_RELEASE = "4812f578"
 
 # Server settings that suites need; all others keep their defaults. {data} expands to the server's DATA_DIR.
 # Session timeouts are short enough for a check to wait for them.
@@ -367,7 +367,7 @@ def connect():
 
 
 def upgrade() -> tuple[list[str], dict[str, str]]:
-    """Build the previous release from the repository's history, without optimization."""
+    """Build the previous release from the repository's history. Its binary stays in the cache."""
     binary = CACHE / f"milena-{PREVIOUS_RELEASE}"
     # A current librdkafka can hang when its group coordinator restarts; see docs/operations/upgrading.md.
     interpreter = python("upgrade-python", ["confluent-kafka==2.8.2"])
@@ -375,9 +375,8 @@ def upgrade() -> tuple[list[str], dict[str, str]]:
         with tempfile.TemporaryDirectory() as source:
             quiet(["git", "archive", "--output", f"{source}/source.tar", PREVIOUS_RELEASE], cwd=HERE.parents[1])
             quiet(["tar", "-xf", "source.tar"], cwd=source)
-            build(["cargo", "build", "--locked", "--target-dir=target", "--config=profile.dev.debug=false",
-                   "--config=profile.dev.incremental=false"], cwd=source)
-            shutil.move(f"{source}/target/debug/milena", binary)
+            build(["cargo", "build", "--locked", "--release", "--target-dir=target"], cwd=source)
+            shutil.move(f"{source}/target/release/milena", binary)
     return [interpreter, str(SUITES_DIR / "upgrade.py")], {"PREVIOUS_BIN": str(binary), "SHARE_PYTHON": python()}
 
 

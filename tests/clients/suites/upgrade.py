@@ -90,7 +90,6 @@ def replace(number: int, binary: str) -> None:
     node = cluster.nodes[number - 1]
     milena(ALL, *HEALTH, "--broker", number, *WAIT)
     node.stop()
-    (node.data_dir / "milena-upgrade-epochs").unlink(missing_ok=True)
     node.binary = binary
     node.start()
     wait_until("the node is in sync", lambda: harness.http(node.bootstrap, harness.MONITORING, "/health/synced")[0] == 200)
