@@ -3,10 +3,12 @@ import contextlib
 import os
 import pathlib
 import shutil
+import signal
 import socket
 import subprocess
 import time
 from collections.abc import Callable, Mapping, Sequence
+from typing import Any, ClassVar
 
 from . import kafka
 from .commands import milena
@@ -20,6 +22,11 @@ def write_properties(path: pathlib.Path, settings: Mapping[str, object]) -> None
     path.write_text("".join(f"{key}={value}\n" for key, value in settings.items() if value is not None))
 
 
+def panics(log: str) -> list[str]:
+    """Return the lines of a log that report a Rust panic. A broker survives the panics of most actors."""
+    return [line for line in log.splitlines() if " panicked at " in line]
+
+
 class Broker(Process):
     """A node that runs in `directory`. `overrides` are key=value settings, in which {data} stands for `data_dir`."""
 
@@ -28,6 +35,8 @@ class Broker(Process):
     # Whether a start waits for a response to ApiVersions, which needs a plaintext listener, or only for an open port.
     awaits_response = False
     has_own_session = True
+    # Receives each entry of any node's `crashes`. A suite reports the crashes of its own nodes with it.
+    on_crash: ClassVar[Callable[[str], None] | None] = None
 
     def __init__(self, directory: pathlib.Path | str, overrides: Sequence[str] = (), port: int | None = None) -> None:
         self.directory = pathlib.Path(directory).absolute()
@@ -39,6 +48,10 @@ class Broker(Process):
         self.data_dir = self.directory / "data"
         self.overrides = [override.replace("{data}", str(self.data_dir)) for override in overrides]
         self.nodes: list[Broker] = [self]
+        # The panics and unexpected exits of all launches. The list is complete after `stop` or `kill`.
+        self.crashes: list[str] = []
+        # Whether the node was launched, and the test has not ended it since.
+        self.should_run = False
 
     def command(self) -> Sequence[object]:
         raise NotImplementedError
@@ -64,6 +77,42 @@ class Broker(Process):
         self.spawn()
         self.wait_until_ready(seconds)
         return (time.perf_counter() - self.launched_at) * 1000
+
+    def launch(self, command: Sequence[object], **options: Any) -> None:
+        if self.has_exited():
+            self.record_end(is_expected=False)
+        super().launch(command, **options)
+        self.should_run = True
+
+    def stop(self, number: signal.Signals = signal.SIGTERM, seconds: float | None = None) -> float:
+        was_running = not self.has_exited()
+        milliseconds = super().stop(number, seconds)
+        self.record_end(is_expected=was_running and (self.child.returncode >= 0 or self.child.returncode == -number))
+        return milliseconds
+
+    def kill(self) -> None:
+        was_running = not self.has_exited()
+        super().kill()
+        self.record_end(is_expected=was_running and self.child.returncode == -signal.SIGKILL)
+
+    def wait_for_exit(self, seconds: float = 120) -> int:
+        """Wait for an exit that the test expects, and return its status. A panic or a fatal signal is still a crash."""
+        wait_until(f"{self.name} exits, see {self.log}", self.has_exited, seconds=seconds)
+        self.record_end(is_expected=self.child.returncode >= 0)
+        return self.child.returncode
+
+    def record_end(self, is_expected: bool) -> None:
+        """Record the first panic and an unexpected exit, once per launch."""
+        if not self.should_run:
+            return
+        self.should_run = False
+        found = panics(self.output())[:1] if self.log.exists() else []
+        if not is_expected:
+            found.append(f"{self.name} exited unexpectedly with status {self.child.returncode}")
+        for crash in found:
+            self.crashes.append(f"{crash:.400}, see {self.log}")
+            if Broker.on_crash:
+                Broker.on_crash(self.crashes[-1])
 
     def evict(self, pattern: str = "*/*.log") -> None:
         """Drop data files from the page cache. Dirty pages cannot be dropped, so they are written first."""

@@ -123,7 +123,7 @@ with check("a reassignment to an unknown or duplicate broker is rejected"):
 
 with check("a node whose id is in use is rejected"):
     node = join(2, "double")
-    equal(node.process.wait(60), 1, "exit status")
+    equal(node.wait_for_exit(60), 1, "exit status")
     has(node.output(), "node.id=2 is in use by another broker")
 
 with check("a node of another cluster is rejected"):
@@ -131,7 +131,7 @@ with check("a node of another cluster is rejected"):
     node.wait_until_ready()
     stop(node)
     node = join(7, "stranger", **{"initial.broker.registration.timeout.ms": "1000"})
-    equal(node.process.wait(60), 1, "exit status")
+    equal(node.wait_for_exit(60), 1, "exit status")
     has(node.output(), "node 7 belongs to cluster")
 
 finish()

@@ -148,7 +148,7 @@ with check("the survivor becomes the only voter, and its old log is kept"):
 with check("a voter that returns with its old disk stops"):
     shutil.move("old-disk", one.data_dir)
     one.spawn()
-    wait_until("it exits", one.has_exited)
+    one.wait_for_exit()
     has(one.output(), "recover-quorum --rejoin")
     has(admin(three, "quorum describe --status"), "LeaderId:               3")
     one.lose_disk()

@@ -259,7 +259,7 @@ with check("a node that loses its metadata disk keeps the partitions of its othe
     wait_until("another node leads", lambda: re.search(r"LeaderId: +[12]", site.type(METADATA_DISK, "--status", status=None)))
     (three.data_dir / "a").mkdir()
     three.spawn()
-    wait_until("it refuses to start", three.has_exited)
+    three.wait_for_exit()
     has(three.output(), "--rejoin")
     has(site.type(METADATA_DISK, "--rejoin --execute", three, stdin="yes\n"), "settings that pause retention")
     equal(typed(METADATA_DISK, "milena server.properties"), "milena server.properties")

@@ -230,8 +230,9 @@ with check("storage format creates the first user, and the milena command authen
                       f"sasl.enabled.mechanisms=SCRAM-SHA-256\nlog.dirs={data}\n")
     cluster = milena("storage", "random-uuid").strip()
     milena("storage", "format", "-t", cluster, "-c", str(config), "--add-scram", "SCRAM-SHA-256=[name=alice,password=geheim]")
-    formatted = harness.Process("milena", HERE / "formatted.log")
-    formatted.launch([harness.milena_binary(), config])
+    formatted = harness.Node("formatted", 1, "broker,controller")
+    formatted.config = config
+    formatted.spawn()
     try:
         file = properties("SCRAM-SHA-256", "alice", "geheim")
         at = ["--bootstrap-server", f"127.0.0.1:{port}", "--command-config"]

@@ -142,8 +142,6 @@ def connection_limit(cluster: Deployment) -> None:
     for _ in range(cluster.size(1, 3)):
         fill_all()
         follower.kill()
-        # This exit is not a failure.
-        follower.process = None
         load.wait("the follower has left the ISRs", under_replicated)
         load.advance(200)
         fill_all()

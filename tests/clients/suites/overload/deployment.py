@@ -90,7 +90,7 @@ class Deployment:
     def wait(self, what: str, condition: Callable[[], object], seconds: int = DEADLINE_SECONDS) -> None:
         """Wait for a condition. It fails at once if a broker exits."""
         def holds() -> object:
-            true(not self.exits(), f"a broker exited before: {what}")
+            true(not any(node.should_run and node.has_exited() for node in self.nodes), f"a broker exited before: {what}")
             return condition()
         wait_until(what, holds, seconds=seconds, every=0.05)
 
@@ -150,16 +150,11 @@ class Deployment:
         for node in self.nodes:
             equal(sum(self.series(node, "milena_actor_panics_total").values()), 0, f"the number of panics in {node.log}")
 
-    def exits(self) -> list[str]:
-        """Describe the brokers that have exited."""
-        return [f"node {number} exited with status {node.process.returncode}" for number, node in enumerate(self.nodes, 1)
-                if node.process and node.process.poll() is not None]
-
     def close(self) -> list[str]:
         """Kill the brokers, remove their data and cgroups, and return the violations of liveness and of the memory bound."""
         peak_mib = self.memory.sample()
-        failures = self.exits()
         self.server.kill()
+        failures = [crash for node in self.nodes for crash in node.crashes]
         if kills := sum(cgroup.oom_kills() for cgroup in self.cgroups):
             failures.append(f"the kernel killed {kills} of the brokers for lack of memory")
         if peak_mib > self.memory_mib_max:
