@@ -2,16 +2,16 @@
 
 It needs only the standard library, and is independent of the released package in python/. Its failures are RuntimeErrors.
 """
-from . import kafka, stores
-from .brokers import Broker, Cluster, Kafka, Milena, Node, form, start
+from . import kafka, reruns, stores
+from .brokers import Broker, Cluster, Kafka, Milena, Node, form, panics, start
 from .commands import Result, milena, run
 from .network import API_VERSIONS, CONSOLE, DIRECT, MONITORING, free_port, http, read_url
 from .paths import CACHE, ROOT, milena_binary
 from .processes import Process, proc_status
-from .waiting import WaitTimeout, wait_for_value, wait_until
+from .waiting import RerunnableTimeout, WaitTimeout, wait_for_value, wait_until
 
 __all__ = [
-    "API_VERSIONS", "CACHE", "CONSOLE", "DIRECT", "MONITORING", "ROOT", "Broker", "Cluster", "Kafka", "Milena", "Node", "Process", "Result",
-    "WaitTimeout", "form", "free_port", "http", "kafka", "milena", "milena_binary", "proc_status", "read_url", "run", "start",
-    "stores", "wait_for_value", "wait_until",
+    "API_VERSIONS", "CACHE", "CONSOLE", "DIRECT", "MONITORING", "ROOT", "Broker", "Cluster", "Kafka", "Milena", "Node", "Process",
+    "RerunnableTimeout", "Result", "WaitTimeout", "form", "free_port", "http", "kafka", "milena", "milena_binary", "panics",
+    "proc_status", "read_url", "reruns", "run", "start", "stores", "wait_for_value", "wait_until",
 ]

@@ -15,7 +15,7 @@ from .commands import milena
 from .network import API_VERSIONS, free_port
 from .paths import milena_binary
 from .processes import Process
-from .waiting import wait_until
+from .waiting import RerunnableTimeout, wait_until
 
 
 def write_properties(path: pathlib.Path, settings: Mapping[str, object]) -> None:
@@ -206,7 +206,7 @@ class Cluster:
         def is_formed() -> bool:
             listings = (milena("brokers", "list-endpoints", "-b", node.bootstrap, status=None).stdout for node in self.nodes)
             return all(listing.count("unfenced") == len(self.nodes) for listing in listings)
-        wait_until("all brokers are unfenced", is_formed)
+        wait_until("all brokers are unfenced", is_formed, raises=RerunnableTimeout)
 
     def stop(self) -> None:
         for node in self.nodes:

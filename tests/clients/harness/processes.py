@@ -8,7 +8,7 @@ import time
 from collections.abc import Sequence
 from typing import Any
 
-from .waiting import WaitTimeout, wait_until
+from .waiting import RerunnableTimeout, WaitTimeout, wait_until
 
 
 def proc_status(pid: int) -> dict[str, int]:
@@ -52,7 +52,8 @@ class Process:
                 raise RuntimeError(f"{self.name} exited with status {self.child.returncode}, see {self.log}: {self.output()[-400:]}")
             return is_ready
         try:
-            wait_until(f"{self.name} is ready, see {self.log}", probe, seconds=seconds or self.start_seconds, every=self.probe_seconds)
+            wait_until(f"{self.name} is ready, see {self.log}", probe, seconds=seconds or self.start_seconds, every=self.probe_seconds,
+                       raises=RerunnableTimeout)
         except WaitTimeout:
             self.kill()
             raise

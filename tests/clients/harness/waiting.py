@@ -10,12 +10,17 @@ class WaitTimeout(RuntimeError):
     """A condition did not hold before its deadline."""
 
 
-def wait_until(what: str | Callable[[], object], condition: Callable[[], T | None], *, seconds: float = 120, every: float = 0.2) -> T:
+class RerunnableTimeout(WaitTimeout):
+    """A timeout that a lost record cannot cause, such as that of a server's start. It is the only failure that permits a rerun."""
+
+
+def wait_until(what: str | Callable[[], object], condition: Callable[[], T | None], *, seconds: float = 120, every: float = 0.2,
+               raises: type[WaitTimeout] = WaitTimeout) -> T:
     """Return the first true result of `condition`. `what` describes it; a function can report the state at the deadline."""
     deadline = time.monotonic() + seconds
     while not (result := condition()):
         if time.monotonic() >= deadline:
-            raise WaitTimeout(f"not within {seconds} s: {what() if callable(what) else what}")
+            raise raises(f"not within {seconds} s: {what() if callable(what) else what}")
         time.sleep(every)
     return result
 

@@ -1,9 +1,16 @@
-"""Result reporting for Python suites: `with check("..."):` prints ok, or FAIL with the error; `finish()` ends the suite."""
+"""Result reporting for Python suites: `with check("..."):` prints ok, or FAIL or TIME with the error; `finish()` ends the suite.
+
+Importing the module also reports the crashes of the suite's own brokers, and a timeout outside of a check.
+"""
 import contextlib
 import os
 import socket
 import sys
 import traceback
+from types import TracebackType
+
+import harness
+from harness.reruns import TIMEOUT, verdict_of
 
 BOOTSTRAP = os.environ["BOOTSTRAP"]
 SERVER = os.environ["SERVER"]
@@ -23,7 +30,7 @@ def check(name):
         at = traceback.extract_tb(sys.exc_info()[2])
         places = " ".join(f"{os.path.basename(frame.filename)}:{frame.lineno}" for frame in at[1:4])
         text = f"{type(error).__name__}: {error}".replace("\n", " / ")
-        print(f"FAIL {name}: {text[:600]} ({places})", flush=True)
+        print(f"{verdict_of(error)} {name}: {text[:600]} ({places})", flush=True)
     else:
         print(f"ok {name}", flush=True)
 
@@ -55,8 +62,23 @@ def control(command):
         connection.sendall(f"{command}\n".encode())
         answer = connection.makefile().readline().strip()
     if answer != "done":
-        raise RuntimeError(f"{command}: {answer}")
+        verdict, _, reason = answer.partition(" ")
+        raise (harness.RerunnableTimeout if verdict == TIMEOUT else RuntimeError)(f"{command}: {reason}")
 
 
 def finish():
     print("finished", flush=True)
+
+
+def report_crash(crash: str) -> None:
+    print(f"FAIL no broker crashes: {crash}", flush=True)
+
+
+def report_uncaught(kind: type[BaseException], error: BaseException, trace: TracebackType | None) -> None:
+    sys.__excepthook__(kind, error, trace)
+    if verdict_of(error) == TIMEOUT:
+        sys.exit(os.EX_TEMPFAIL)
+
+
+harness.Broker.on_crash = report_crash
+sys.excepthook = report_uncaught

@@ -8,7 +8,7 @@ import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
 import org.apache.kafka.common.KafkaFuture;
 
-/** Runs checks and prints one result line for each: ok, or FAIL or skip with the reason. */
+/** Runs checks and prints one result line for each: ok, or FAIL, TIME or skip with the reason. */
 final class Checks {
     static final String BOOTSTRAP = System.getenv("BOOTSTRAP");
 
@@ -22,6 +22,13 @@ final class Checks {
     static final class Skip extends RuntimeException {
         Skip(String why) {
             super(why);
+        }
+    }
+
+    /** A timeout that a lost record cannot cause. It is the only failure that permits a rerun. */
+    static final class RerunnableTimeout extends TimeoutException {
+        RerunnableTimeout(String what) {
+            super(what);
         }
     }
 
@@ -42,7 +49,8 @@ final class Checks {
                     break;
                 }
             }
-            System.out.println("FAIL " + name + ": " + text.toString().replace('\n', ' '));
+            boolean isTimeout = error instanceof RerunnableTimeout && error.getSuppressed().length == 0;
+            System.out.println((isTimeout ? "TIME " : "FAIL ") + name + ": " + text.toString().replace('\n', ' '));
         }
     }
 
@@ -59,7 +67,11 @@ final class Checks {
     }
 
     static <T> T get(KafkaFuture<T> future) throws Exception {
-        return future.get(20, TimeUnit.SECONDS);
+        try {
+            return future.get(20, TimeUnit.SECONDS);
+        } catch (TimeoutException error) {
+            throw new RerunnableTimeout("an admin call has no result after 20 s");
+        }
     }
 
     /** Returns the error that a call fails with, which must be of the expected class. */
@@ -82,6 +94,9 @@ final class Checks {
         try (Socket socket = new Socket("127.0.0.1", Integer.parseInt(System.getenv("CONTROL_PORT")))) {
             socket.getOutputStream().write((command + "\n").getBytes(StandardCharsets.UTF_8));
             String answer = new BufferedReader(new InputStreamReader(socket.getInputStream())).readLine();
+            if (answer != null && answer.startsWith("TIME ")) {
+                throw new RerunnableTimeout(command + ": " + answer);
+            }
             equal(answer, "done", command);
         }
     }

@@ -1,10 +1,12 @@
-"""Runs overload scenarios, each against new brokers, and prints one line per run: ok or FAIL, and the figures that it observed.
+"""Runs overload scenarios, each against new brokers, and prints one line per run: ok, FAIL or TIME, and the figures that it observed.
 
 Every scenario also checks that no broker exits or exceeds its memory bound, and that the controller and the ISRs do not change.
+A run that timed out while its brokers started (TIME) is rerun once, after the others.
 The exit status is 1 if a run failed. The logs of a failed run are kept.
 """
 import argparse
 import contextlib
+import functools
 import multiprocessing
 import os
 import pathlib
@@ -16,8 +18,10 @@ import tempfile
 import time
 import traceback
 from collections.abc import Callable
+from multiprocessing.connection import Connection
 
 import harness
+from harness.reruns import FAIL, Attempt, run_jobs, summarize, verdict_of
 
 from . import connections, crowds, disks, large_requests, much_state, producers, small_memory
 from .deployment import Deployment
@@ -78,43 +82,49 @@ def describe(error: BaseException) -> str:
     return f"{type(error).__name__}: {str(error)[:600]} ({places})"
 
 
-def run(name: str, nodes: int, options: argparse.Namespace) -> None:
-    """Run one scenario, and end the process with its result. That also ends clients that are blocked on a failed broker."""
+def run(name: str, nodes: int, options: argparse.Namespace, directory: pathlib.Path, parent: Connection) -> None:
+    """Run one scenario, send its verdict and text, and end the process. That also ends clients that are blocked on a failed broker."""
     began = time.monotonic()
-    directory = pathlib.Path(tempfile.mkdtemp(prefix=f"milena-overload-{name}-"))
     cluster = Deployment(directory, nodes, is_full_size=options.full, may_use_cgroups=not options.no_cgroups)
     signal.signal(signal.SIGALRM, time_out)
     signal.alarm(RUN_SECONDS_MAX)
+    verdict = "ok"
     failures = []
     try:
         SCENARIOS[name][0](cluster)
         cluster.check_stability()
     except (Exception, KeyboardInterrupt) as error:
+        # Under load, every timeout may be a deadlock.
+        verdict = FAIL if cluster.has_started else verdict_of(error)
         failures.append(describe(error))
     finally:
         for number in (signal.SIGINT, signal.SIGTERM, signal.SIGALRM):
             signal.signal(number, signal.SIG_IGN)
-        failures = cluster.close() + failures
+        if violations := cluster.close():
+            verdict = FAIL
+            failures = violations + failures
     if failures:
         cluster.note(f"logs in {directory}")
     else:
         shutil.rmtree(directory)
-    title = f"{name}, {nodes} node{'s' * (nodes > 1)}, {time.monotonic() - began:.0f} s"
-    print(f"{'FAIL' if failures else 'ok':4} {title}: {'; '.join(failures + cluster.notes)}", flush=True)
-    os._exit(bool(failures))
+    parent.send((verdict, "; ".join([f"{time.monotonic() - began:.0f} s", *failures, *cluster.notes])))
+    os._exit(0)
 
 
-def passes(name: str, nodes: int, options: argparse.Namespace) -> bool:
-    child = multiprocessing.get_context("fork").Process(target=run, args=(name, nodes, options))
+def run_in_child(name: str, nodes: int, options: argparse.Namespace, attempt: Attempt) -> None:
+    attempt.logs = pathlib.Path(tempfile.mkdtemp(prefix=f"milena-overload-{name}-"))
+    receiver, sender = multiprocessing.Pipe(duplex=False)
+    child = multiprocessing.get_context("fork").Process(target=run, args=(name, nodes, options, attempt.logs, sender))
     child.start()
     try:
         child.join()
     finally:
         child.terminate()
         child.join()
-    if child.exitcode not in (0, 1):
-        print(f"FAIL {name}: the scenario's process ended with status {child.exitcode}", flush=True)
-    return child.exitcode == 0
+        if receiver.poll():
+            attempt.report(*receiver.recv())
+        else:
+            attempt.report(FAIL, f"the scenario's process ended with status {child.exitcode}; logs in {attempt.logs}")
 
 
 def parse_options() -> argparse.Namespace:
@@ -142,6 +152,8 @@ def main() -> int:
         for name, (scenario, _) in SCENARIOS.items():
             print(f"{name:18} {(scenario.__doc__ or '').splitlines()[0]}")
         return 0
+    # `Deployment.close` reports the crashes.
+    harness.Broker.on_crash = None
     harness.Milena.final_overrides = options.override
     if options.binary:
         os.environ["MILENA_BIN"] = options.binary
@@ -152,11 +164,12 @@ def main() -> int:
     _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
     signal.signal(signal.SIGTERM, signal.default_int_handler)
+    jobs = [(f"{name}, {nodes} node{'s' * (nodes > 1)}", functools.partial(run_in_child, name, nodes, options))
+            for name, nodes in options.runs]
     with contextlib.suppress(KeyboardInterrupt):
-        results = [passes(name, nodes, options) for name, nodes in options.runs]
-        print(f"{results.count(True)} passed, {results.count(False)} failed")
-        return 0 if all(results) else 1
+        return summarize(run_jobs(jobs), shows_skipped=False)
     return 130
 
 
-sys.exit(main())
+if __name__ == "__main__":
+    sys.exit(main())

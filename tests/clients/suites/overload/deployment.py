@@ -43,6 +43,7 @@ class Deployment:
         self.memory = PeakMemory(self.nodes)
         self.memory_mib_max = 0
         self.expects_isr_changes = False
+        self.has_started = False
 
     def size(self, short: int, full: int) -> int:
         return full if self.is_full_size else short
@@ -79,6 +80,7 @@ class Deployment:
         self.quorum_at_start = self.quorum()
         self.controller = self.nodes[self.quorum_at_start[0] - 1]
         self.others = [node for node in self.nodes if node is not self.controller]
+        self.has_started = True
 
     def wait_until_synced(self) -> None:
         for node in self.nodes:
@@ -88,11 +90,11 @@ class Deployment:
         return {"bootstrap.servers": self.bootstrap, "log_level": 0, **(settings or {})}
 
     def wait(self, what: str, condition: Callable[[], object], seconds: int = DEADLINE_SECONDS) -> None:
-        """Wait for a condition. It fails at once if a broker exits."""
+        """Wait for a condition. It fails at once if a broker exits. After the start, a timeout may be a deadlock or a lost record."""
         def holds() -> object:
             true(not any(node.should_run and node.has_exited() for node in self.nodes), f"a broker exited before: {what}")
             return condition()
-        wait_until(what, holds, seconds=seconds, every=0.05)
+        wait_until(what, holds, seconds=seconds, every=0.05, raises=harness.WaitTimeout if self.has_started else harness.RerunnableTimeout)
 
     def create(self, topic: str, partitions: int, config: Mapping[str, object] | None = None,
                leader: harness.Broker | None = None) -> list[Target]:
