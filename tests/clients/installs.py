@@ -37,6 +37,8 @@ RANDOM_REQUESTS = [*OPEN_AUTHORIZER, *QUICK_LAG, "super.users=User:ANONYMOUS", "
                    "log.cleaner.backoff.ms=300", "group.min.session.timeout.ms=1000", "offsets.retention.check.interval.ms=500",
                    "transaction.abort.timed.out.transaction.cleanup.interval.ms=500", "producer.id.expiration.check.interval.ms=500",
                    "milena.memory.bytes=134217728"]
+# The suites of `run --core`. `run --rest` runs the other entries of SUITES.
+CORE = ["librdkafka", "java", "durability", "failover", "transactions"]
 # Suites that need a cluster, and suites that talk to a single broker regardless of leadership.
 FOR_CLUSTERS = ["health", "lag-cluster", "failover", "rolling", "membership", "controllers", "share-cluster", "random-requests-cluster"]
 FOR_ONE_BROKER = ["lag", "operations", "ephemeral", "recovery", "runbooks", "ask", "waits", "importing", "sasl", "tls", "logins", "commands", "console", "tiering",

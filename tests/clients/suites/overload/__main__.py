@@ -70,6 +70,14 @@ SCENARIOS: dict[str, tuple[Scenario, tuple[int, ...]]] = {
     "share-session": (large_requests.share_session, BOTH),
     "long-strings": (large_requests.long_strings, BOTH),
 }
+# The runs of --core, as (scenario, nodes). --rest selects all others.
+CORE = {
+    ("paused-small", 3), ("small-pool", 3),  # deadlocks between producers and replication
+    ("large-requests", 1), ("unpacking", 1),  # the memory limit
+    ("slow-disk", 1),
+    ("stalled-consumers", 1), ("stalled-large", 1),
+    ("all-features", 3),
+}
 
 
 def time_out(*_: object) -> None:
@@ -134,13 +142,20 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--nodes", type=int, choices=BOTH, help="run only on this number of nodes")
     parser.add_argument("--no-cgroups", action="store_true", help="limit memory with milena.memory.bytes even if a cgroup can be created")
     parser.add_argument("--override", action="append", default=[], metavar="KEY=VALUE", help="a broker setting; may be repeated")
-    parser.add_argument("--list", action="store_true", help="list the scenarios")
+    parser.add_argument("--core", action="store_true", help=f"select {len(CORE)} runs that cover the main kinds of overload")
+    parser.add_argument("--rest", action="store_true", help="select the runs that are not in the core")
+    parser.add_argument("--install", action="store_true", help="install the clients and exit")
+    parser.add_argument("--list", action="store_true", help="list the selected scenarios with their numbers of nodes")
     parser.add_argument("scenario", nargs="*", help="the scenarios to run (default: all)")
     options = parser.parse_args()
+    if options.core + options.rest + bool(options.scenario) > 1:
+        parser.error("give only one of --core, --rest and scenario names")
     if unknown := set(options.scenario) - set(SCENARIOS):
         parser.error(f"unknown scenario {', '.join(unknown)}; the scenarios are {', '.join(SCENARIOS)}")
     options.runs = [(name, nodes) for name in options.scenario or SCENARIOS for nodes in SCENARIOS[name][1]
                     if options.nodes in (None, nodes)]
+    if options.core or options.rest:
+        options.runs = [one for one in options.runs if (one in CORE) == options.core]
     if not options.runs:
         parser.error(f"these scenarios do not apply to --nodes {options.nodes}")
     return options
@@ -148,9 +163,13 @@ def parse_options() -> argparse.Namespace:
 
 def main() -> int:
     options = parse_options()
+    if options.install:
+        # tests/clients/overload has already installed the clients.
+        return 0
     if options.list:
         for name, (scenario, _) in SCENARIOS.items():
-            print(f"{name:18} {(scenario.__doc__ or '').splitlines()[0]}")
+            if sizes := ",".join(str(nodes) for selected, nodes in options.runs if selected == name):
+                print(f"{name:18} {sizes:4} {(scenario.__doc__ or '').splitlines()[0]}")
         return 0
     # `Deployment.close` reports the crashes.
     harness.Broker.on_crash = None
