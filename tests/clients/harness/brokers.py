@@ -12,6 +12,7 @@ from typing import Any, ClassVar
 
 from . import kafka
 from .commands import milena
+from .files import list_files
 from .network import API_VERSIONS, free_port
 from .paths import milena_binary
 from .processes import Process
@@ -116,7 +117,7 @@ class Broker(Process):
 
     def evict(self, pattern: str = "*/*.log") -> None:
         """Drop data files from the page cache. Dirty pages cannot be dropped, so they are written first."""
-        for path in self.data_dir.glob(pattern):
+        for path in list_files(self.data_dir, pattern):
             with contextlib.suppress(FileNotFoundError), open(path, "rb") as file:
                 os.fdatasync(file)
                 os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)

@@ -87,7 +87,7 @@ class Deployment:
 
     def segments(self, node: harness.Broker, partition: Partition) -> list[int]:
         """Return the base offsets of the segments on a broker's disk."""
-        return sorted(int(path.stem) for path in node.data_dir.glob(f"{partition.topic}-{partition.index}/*.log"))
+        return sorted(int(path.stem) for path in harness.list_files(node.data_dir, f"{partition.topic}-{partition.index}/*.log"))
 
     def objects(self) -> set[str]:
         return {key for key in self.store.keys(self.bucket) if key.startswith("topics/")}

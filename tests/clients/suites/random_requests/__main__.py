@@ -183,9 +183,7 @@ def check_cluster(when: str, topic: str) -> None:
             return [line for line in lines if re.fullmatch(r"\w*offline\w*(\{.*\})? [1-9].*", line)]
         harness.wait_for_value("the metrics of offline partitions", offline, [], seconds=60)
     with check(f"{when}: no node has panicked"):
-        # Unlike a glob, `os.walk` skips a directory that a broker removes meanwhile.
-        paths = [pathlib.Path(directory, "server.log") for directory, _, files in os.walk(".") if "server.log" in files]
-        logs = [path.read_text(errors="replace") for path in paths]
+        logs = [path.read_text(errors="replace") for path in harness.list_files(".", "**/server.log")]
         equal(len(logs), len(BROKERS), "the number of logs")
         equal(sorted({line for log in logs for line in re.findall(r"panicked at (.{1,150})", log)}), [], "the list of panics")
 

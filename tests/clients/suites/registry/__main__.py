@@ -134,13 +134,8 @@ def copy(source: Node, target: Node) -> None:
 
 
 def last_upload(directory: str) -> float:
-    """The time of the newest file in the store's directories of this name, or 0. The broker may be deleting files."""
-    times = [0.0]
-    for parent, _, files in os.walk("tier"):
-        for name in files if os.path.basename(parent) == directory else []:
-            with contextlib.suppress(FileNotFoundError):
-                times.append(os.path.getmtime(os.path.join(parent, name)))
-    return max(times)
+    """The time of the newest file in the store's directories of this name, or 0."""
+    return max((status.st_mtime for status in harness.list_files("tier", f"**/{directory}/*").values()), default=0)
 
 
 def restore() -> None:
@@ -151,7 +146,7 @@ def restore() -> None:
     with Node("lost", [*settings, f"milena.registry.id.min={10**9}"]) as lost:
         lost.register("kept", 1)
         wait_until("the store has the schema",
-                   lambda: any(pathlib.Path("tier").glob("**/snapshots/*/0/parts/*")) and "_schemas" in milena(*command, status=None).text)
+                   lambda: harness.list_files("tier", "**/snapshots/*/0/parts/*") and "_schemas" in milena(*command, status=None).text)
         wait_until("the snapshot is complete", lambda: 0 < last_upload("parts") <= last_upload("indexes"))
         last = lost.register("recent", 2)["id"]
     shutil.copytree("tier", "saved-tier")
