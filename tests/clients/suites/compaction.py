@@ -199,14 +199,7 @@ with check("committed offsets survive compaction of the offsets topic"):
     equal(consumer.committed([TopicPartition(TOPIC, 0)], 20)[0].offset, 399)
     control("kill")
     control("start")
-
-    def committed():
-        try:
-            return consumer.committed([TopicPartition(TOPIC, 0)], 20)[0].offset
-        except KafkaException as error:
-            # The coordinator is still loading.
-            true(error.args[0].retriable() or error.args[0].code() == KafkaError.NOT_COORDINATOR, str(error))
-    equal(wait_until("the committed offset", committed), 399)
+    equal(harness.retry_read(lambda: consumer.committed([TopicPartition(TOPIC, 0)], 20))[0].offset, 399)
     consumer.close()
 
 with check("DumpLogSegments reads the compacted segments without errors"):

@@ -122,7 +122,7 @@ def all_read(members, values):
 
 def committed(group, topic, partitions):
     request = ConsumerGroupTopicPartitions(group, [TopicPartition(topic, p) for p in range(partitions)])
-    answer = admin.list_consumer_group_offsets([request])[group].result(20)
+    answer = harness.retry_read(lambda: admin.list_consumer_group_offsets([request])[group].result(20))
     return [p.offset for p in answer.topic_partitions]
 
 

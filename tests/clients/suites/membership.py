@@ -6,11 +6,11 @@ import json
 import os
 import pathlib
 
-from confluent_kafka import KafkaException, Producer
+from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient
 
 from checks import check, control, equal, finish, has, true
-from harness import Node, wait_until
+from harness import Node, retry_read, wait_until
 from kafka_tools import TOOLS
 from kafka_tools import tool as run_tool
 
@@ -38,17 +38,12 @@ def stop(node: Node) -> None:
 
 
 def replicas(topic=TOPIC):
-    found = admin.list_topics(topic, 10).topics[topic].partitions
+    found = retry_read(lambda: admin.list_topics(topic, 10)).topics[topic].partitions
     return [found[number].replicas for number in sorted(found)]
 
 
 def partition(topic):
-    try:
-        metadata = admin.list_topics(topic, 10)
-    except KafkaException:
-        # librdkafka keeps a request at the broker that it chose, even if that has just been killed.
-        metadata = admin.list_topics(topic, 10)
-    return metadata.topics[topic].partitions[0]
+    return retry_read(lambda: admin.list_topics(topic, 10)).topics[topic].partitions[0]
 
 
 def write(topic, count):
@@ -114,7 +109,7 @@ with check("a topic with no replicas, more replicas than brokers, or a duplicate
     has(tool(*create, "--replication-factor", "4", status=1), "only 3 broker(s) are registered")
     has(tool(*create, "--replica-assignment", "1:9", status=1), "no such broker is registered")
     has(tool(*create, "--replica-assignment", "1:1", status=1), "duplicate")
-    true("refused" not in admin.list_topics(timeout=10).topics, "the topic was created")
+    true("refused" not in retry_read(lambda: admin.list_topics(timeout=10)).topics, "the topic was created")
 
 with check("a reassignment to an unknown or duplicate broker is rejected"):
     has(reassign([[1, 9], [2, 3]], status=1), "9")

@@ -42,7 +42,7 @@ def tool(name, *arguments, **options):
 
 def partitions_of(topic):
     """Return (leader, replicas, ISR) of each partition."""
-    found = admin.list_topics(topic, 10).topics[topic].partitions
+    found = harness.retry_read(lambda: admin.list_topics(topic, 10)).topics[topic].partitions
     return [(found[number].leader, found[number].replicas, sorted(found[number].isrs)) for number in sorted(found)]
 
 
@@ -51,7 +51,7 @@ wait_until = functools.partial(harness.wait_until, every=0.1)
 
 def is_whole():
     """Whether no partition is under-replicated."""
-    topics = admin.list_topics(timeout=10).topics.values()
+    topics = harness.retry_read(lambda: admin.list_topics(timeout=10)).topics.values()
     partitions = [partition for topic in topics for partition in topic.partitions.values()]
     return all(len(partition.isrs) == len(partition.replicas) for partition in partitions)
 

@@ -19,6 +19,7 @@ from confluent_kafka.admin import (AclBinding, AclOperation, AclPermissionType, 
                                    ConfigResource, NewPartitions, NewTopic, ResourcePatternType, ResourceType)
 
 from checks import Skip, check, control, equal, finish, true
+from harness import retry_read
 from operator_tools import milena_text
 from programs import BROKERS, IS_CLUSTER, JAVA, Program, Writer, create, wait_until
 from wire import wait_for_partitions
@@ -119,7 +120,7 @@ def dead_letters(topic: str, count: int) -> list[Message]:
 def leader(topic: str) -> int:
     """Return the broker that leads partition 0, once all its replicas are in sync."""
     def partition():
-        return admin.list_topics(topic, 30).topics[topic].partitions[0]
+        return retry_read(lambda: admin.list_topics(topic, 30)).topics[topic].partitions[0]
     wait_until(lambda: f"{topic} is fully replicated", lambda: len(partition().isrs) == len(partition().replicas))
     return partition().leader
 

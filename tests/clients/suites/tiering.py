@@ -68,7 +68,7 @@ class Deployment:
 
     def metadata(self, partition: Partition) -> PartitionMetadata | None:
         """Return the state of a partition, or None unless all its replicas are in sync."""
-        topic = self.admin.list_topics(timeout=30).topics.get(partition.topic)
+        topic = harness.retry_read(lambda: self.admin.list_topics(timeout=30)).topics.get(partition.topic)
         state = topic and topic.partitions.get(partition.index)
         return state if state and state.leader > 0 and len(state.isrs) == len(state.replicas) else None
 
@@ -290,7 +290,7 @@ class Deployment:
         true("interval.ms=4321" in self.milena(*subscription, "--describe"), "the subscription is lost")
         wait_until("the user exists", lambda: "rescuer" in self.admin.describe_user_scram_credentials().result(30))
         consumer = self.librdkafka.consumer(self.events[0])
-        equal(consumer.committed([TopicPartition("events", 0)], 60)[0].offset, GROUP_OFFSET, "the group's offset")
+        equal(harness.retry_read(lambda: consumer.committed([TopicPartition("events", 0)], 60))[0].offset, GROUP_OFFSET, "the group's offset")
         consumer.close()
         described = self.milena("topics", "--bootstrap-server", first.bootstrap, "--describe", "--topic", "events")
         true("local.retention.bytes=1" in described, f"the topic lost its configuration: {described}")
