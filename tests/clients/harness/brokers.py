@@ -10,7 +10,7 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, ClassVar
 
-from . import kafka
+from . import kafka, metadata
 from .commands import milena
 from .files import list_files
 from .network import API_VERSIONS, free_port
@@ -115,6 +115,9 @@ class Broker(Process):
             if Broker.on_crash:
                 Broker.on_crash(self.crashes[-1])
 
+    def wait_for_metadata(self) -> None:
+        """A single Milena node publishes a change before it acknowledges it, so there is nothing to wait for."""
+
     def evict(self, pattern: str = "*/*.log") -> None:
         """Drop data files from the page cache. Dirty pages cannot be dropped, so they are written first."""
         for path in list_files(self.data_dir, pattern):
@@ -171,6 +174,10 @@ class Kafka(Broker):
             identity = ["-t", "MkU3OEVBNTcwNTJENDM2Qk"] if has_voters else ["--standalone", "-t", self.storage_tool("random-uuid")]
             self.storage_tool("format", *identity, "-c", str(self.config))
 
+    def wait_for_metadata(self) -> None:
+        """Kafka's controller acknowledges a change before the broker in the same process has published it."""
+        wait_for_offset(self.nodes, metadata.committed_offset)
+
     @staticmethod
     def storage_tool(*arguments: str) -> str:
         return subprocess.run(kafka.java("kafka.tools.StorageTool", *arguments), check=True, capture_output=True, text=True).stdout.strip()
@@ -208,6 +215,10 @@ class Cluster:
             listings = (milena("brokers", "list-endpoints", "-b", node.bootstrap, status=None).stdout for node in self.nodes)
             return all(listing.count("unfenced") == len(self.nodes) for listing in listings)
         wait_until("all brokers are unfenced", is_formed, raises=RerunnableTimeout)
+
+    def wait_for_metadata(self) -> None:
+        """Wait until every live broker serves all acknowledged changes. The broker that acknowledged a change already does."""
+        wait_for_offset(self.nodes, metadata.published_offset)
 
     def stop(self) -> None:
         for node in self.nodes:
@@ -264,6 +275,22 @@ class Node(Broker):
     def lose_disk(self) -> None:
         self.kill()
         shutil.rmtree(self.data_dir)
+
+
+def wait_for_offset(nodes: Sequence[Broker], read_target: Callable[[int], int]) -> None:
+    """Wait until each live node has published the highest metadata offset that `read_target` returns for their ports."""
+    target: int | None = None
+
+    def is_published() -> bool:
+        nonlocal target
+        ports = [node.port for node in nodes if not node.has_exited() and not node.is_paused]
+        # A node that is starting or stopping does not respond.
+        with contextlib.suppress(OSError):
+            if target is None:
+                target = max(map(read_target, ports), default=0)
+            return all(metadata.published_offset(port) >= target for port in ports)
+        return False
+    wait_until(lambda: f"every live broker has metadata offset {target}", is_published, seconds=60, every=0.02, raises=RerunnableTimeout)
 
 
 def start(*nodes: Broker) -> None:

@@ -29,6 +29,7 @@ class Process:
         self.name = name
         self.log = log
         self.log_start = 0
+        self.is_paused = False
         self.process: subprocess.Popen[Any] | None = None
         atexit.register(self.kill)
 
@@ -37,6 +38,7 @@ class Process:
         with open(self.log, "ab") as log:
             self.log_start = log.tell()
             options = {"stdin": subprocess.DEVNULL, "stdout": log, "stderr": log, **options}
+            self.is_paused = False
             self.launched_at = time.perf_counter()
             self.process = subprocess.Popen([str(word) for word in command], **options)
 
@@ -91,9 +93,11 @@ class Process:
 
     def pause(self) -> None:
         self.child.send_signal(signal.SIGSTOP)
+        self.is_paused = True
 
     def resume(self) -> None:
         self.child.send_signal(signal.SIGCONT)
+        self.is_paused = False
 
     @property
     def proc_dir(self) -> pathlib.Path:

@@ -8,7 +8,7 @@ from confluent_kafka import Consumer, KafkaError, KafkaException, Producer
 from confluent_kafka.admin import (AclBinding, AclBindingFilter, AclOperation, AclPermissionType, AdminClient, NewTopic,
                                    ResourcePatternType, ResourceType)
 
-from checks import BOOTSTRAP, SERVER, check, equal, finish, has, true
+from checks import BOOTSTRAP, SERVER, applied, check, equal, finish, has, true
 from kafka_tools import TOOLS, tool
 
 ME = "User:ANONYMOUS"
@@ -21,13 +21,13 @@ def acls(*arguments, status=0):
 
 def grant(kind, name, operation, principal=ME, pattern=ResourcePatternType.LITERAL, permission=AclPermissionType.ALLOW, host="*"):
     binding = AclBinding(kind, name, pattern, principal, host, operation, permission)
-    admin.create_acls([binding])[binding].result(20)
+    applied(admin.create_acls([binding]))
     return binding
 
 
 def revoke(kind, name, pattern=ResourcePatternType.LITERAL):
     wanted = AclBindingFilter(kind, name, pattern, None, None, AclOperation.ANY, AclPermissionType.ANY)
-    return admin.delete_acls([wanted])[wanted].result(20)
+    return applied(admin.delete_acls([wanted]))[wanted]
 
 
 def send(topic, **settings):
@@ -78,12 +78,12 @@ with check("librdkafka's admin client creates, describes and deletes ACLs"):
                                   AclPermissionType.ANY)
     found = admin.describe_acls(everything).result(20)
     equal([(one.principal, one.name, one.operation) for one in found], [("User:carl", "rd", AclOperation.READ)])
-    equal(len(admin.delete_acls([everything])[everything].result(20)), 1)
+    equal(len(applied(admin.delete_acls([everything]))[everything]), 1)
     equal(admin.describe_acls(everything).result(20), [])
 
 with check("a producer can write where an ACL allows it, and gets an authorization error elsewhere"):
     for topic in ("open", "closed"):
-        admin.create_topics([NewTopic(topic, 1)])[topic].result(20)
+        applied(admin.create_topics([NewTopic(topic, 1)]))
     equal(send("open"), None)
     grant(ResourceType.TOPIC, "closed", AclOperation.WRITE, "User:alice")
     for settings in ({}, {"enable.idempotence": True}, {"acks": 1}):
@@ -103,7 +103,7 @@ with check("a consumer needs permissions on both its topic and its group"):
     equal(read("closed", "theirs"), KafkaError.GROUP_AUTHORIZATION_FAILED)
 
 with check("a topic without Describe permission is hidden from clients"):
-    admin.create_topics([NewTopic("hidden", 1)])["hidden"].result(20)
+    applied(admin.create_topics([NewTopic("hidden", 1)]))
     grant(ResourceType.TOPIC, "hidden", AclOperation.ALL, "User:alice")
     true("hidden" not in admin.list_topics(timeout=20).topics, "it is listed")
     for topic in ("hidden", "hidden-and-missing"):
@@ -113,7 +113,7 @@ with check("a topic without Describe permission is hidden from clients"):
         equal(told and told.code(), KafkaError.TOPIC_AUTHORIZATION_FAILED, topic)
 
 with check("a regex subscriber of the consumer protocol is assigned a topic once it is authorized"):
-    admin.create_topics([NewTopic("late-1", 1), NewTopic("late-2", 1)])["late-2"].result(20)
+    applied(admin.create_topics([NewTopic("late-1", 1), NewTopic("late-2", 1)]))
     grant(ResourceType.TOPIC, "late-2", AclOperation.ALL, "User:alice")
     subscriber = Consumer({"bootstrap.servers": BOOTSTRAP, "group.id": "late", "group.protocol": "consumer"})
     subscriber.subscribe(["^late-.*"])

@@ -6,7 +6,7 @@ import time
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, TopicPartition
 from aiokafka.admin import AIOKafkaAdminClient, NewTopic
 
-from checks import BOOTSTRAP, Skip, check, equal, finish, true
+from checks import BOOTSTRAP, Skip, check, equal, finish, true, wait_for_metadata
 
 
 @contextlib.asynccontextmanager
@@ -35,15 +35,12 @@ async def main():
         async with started(AIOKafkaAdminClient(bootstrap_servers=BOOTSTRAP)) as admin:
             await admin.create_topics([NewTopic("aio-a", 3, 1, topic_configs={"retention.ms": "5000"}),
                                        NewTopic("aio-b", 1, 1)])
+            wait_for_metadata()
             listed = await admin.list_topics()
             true("aio-a" in listed and "aio-b" in listed, f"listed {listed}")
             await admin.delete_topics(["aio-b"])
-            for _ in range(50):
-                if "aio-b" not in await admin.list_topics():
-                    break
-                await asyncio.sleep(0.1)
-            else:
-                raise AssertionError("it is still listed")
+            wait_for_metadata()
+            true("aio-b" not in await admin.list_topics(), "it is still listed")
 
     for codec in (None, "gzip", "snappy", "lz4", "zstd"):
         with check(f"producer and consumer: {codec}"):
@@ -54,6 +51,7 @@ async def main():
                 raise Skip(str(error)) from error
             async with started(AIOKafkaAdminClient(bootstrap_servers=BOOTSTRAP)) as admin:
                 await admin.create_topics([NewTopic(topic, 1, 1)])
+                wait_for_metadata()
             async with started(producer):
                 for future in [await producer.send(topic, b"v%d" % i, key=b"k%d" % i, partition=0,
                                                    headers=[("h", b"1"), ("h", b"2")]) for i in range(500)]:
@@ -80,6 +78,7 @@ async def main():
     with check("group: two consumers share, one leaves, offsets are committed"):
         async with started(AIOKafkaAdminClient(bootstrap_servers=BOOTSTRAP)) as admin:
             await admin.create_topics([NewTopic("aio-group", 4, 1)])
+            wait_for_metadata()
         async with started(AIOKafkaProducer(bootstrap_servers=BOOTSTRAP)) as producer:
             for i in range(40):
                 await producer.send_and_wait("aio-group", b"%d" % i, partition=i % 4)

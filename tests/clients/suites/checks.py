@@ -7,7 +7,10 @@ import os
 import socket
 import sys
 import traceback
+from collections.abc import Mapping
+from concurrent.futures import Future, wait
 from types import TracebackType
+from typing import Any
 
 import harness
 from harness.reruns import TIMEOUT, verdict_of
@@ -64,6 +67,25 @@ def control(command):
     if answer != "done":
         verdict, _, reason = answer.partition(" ")
         raise (harness.RerunnableTimeout if verdict == TIMEOUT else RuntimeError)(f"{command}: {reason}")
+
+
+def wait_for_metadata() -> None:
+    """Wait until every live broker of the runner's server has all acknowledged changes, such as topics, configurations and ACLs."""
+    control("wait_for_metadata")
+
+
+def applied(futures: Mapping[Any, Future[Any]], seconds: float = 30,
+            server: harness.Broker | harness.Cluster | None = None) -> dict[Any, Any]:
+    """Return the results of a confluent-kafka admin call, once every live broker has its changes. `server` is the suite's own."""
+    _, pending = wait(futures.values(), seconds)
+    results = {key: future.result() for key, future in futures.items() if future not in pending}
+    if pending:
+        raise harness.RerunnableTimeout(f"an admin call for {short(list(futures))} has no result after {seconds} s")
+    if server:
+        server.wait_for_metadata()
+    else:
+        wait_for_metadata()
+    return results
 
 
 def finish():

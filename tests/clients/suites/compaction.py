@@ -15,7 +15,7 @@ from kafka import KafkaConsumer
 from kafka import TopicPartition as KafkaPythonPartition
 
 import harness
-from checks import BOOTSTRAP, check, control, equal, finish, true
+from checks import BOOTSTRAP, applied, check, control, equal, finish, true
 
 DATA_DIR = pathlib.Path(os.environ["DATA_DIR"])
 TOPIC = "table"
@@ -31,7 +31,7 @@ def create(topic, **config):
     settings = {"cleanup.policy": "compact", "segment.bytes": str(1 << 20), "min.cleanable.dirty.ratio": "0.01", **config}
     # DATA_DIR belongs to the first broker.
     first = min(admin.list_topics(timeout=20).brokers)
-    admin.create_topics([NewTopic(topic, 1, replica_assignment=[[first]], config=settings)])[topic].result(20)
+    applied(admin.create_topics([NewTopic(topic, 1, replica_assignment=[[first]], config=settings)]))
 
 
 def read_all(topic):
@@ -188,7 +188,7 @@ with check("compact,delete compacts the log and deletes expired segments"):
     from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource, ResourceType
     entry = ConfigEntry("retention.ms", "1000", incremental_operation=AlterConfigOpType.SET)
     resource = ConfigResource(ResourceType.TOPIC, "both", incremental_configs=[entry])
-    admin.incremental_alter_configs([resource])[resource].result(20)
+    applied(admin.incremental_alter_configs([resource]))
     wait_until("retention", lambda: not any(key.startswith(b"key") for _, key, _ in read_all("both")))
 
 with check("committed offsets survive compaction of the offsets topic"):

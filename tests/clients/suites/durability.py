@@ -16,7 +16,7 @@ from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaExcepti
 from confluent_kafka.admin import AdminClient, NewTopic
 
 import harness
-from checks import BOOTSTRAP, SERVER, Skip, check, control, equal, finish, true
+from checks import BOOTSTRAP, SERVER, Skip, applied, check, control, equal, finish, true
 
 TOPIC = "durable"
 PARTITIONS = 4
@@ -89,8 +89,7 @@ def read_all(topic, partition, bootstrap=BOOTSTRAP):
 
 def create(topic, partitions, bootstrap=BOOTSTRAP, **config):
     admin = AdminClient({"bootstrap.servers": bootstrap})
-    made = admin.create_topics([NewTopic(topic, partitions, 1, config=config)])
-    made[topic].result(20)
+    applied(admin.create_topics([NewTopic(topic, partitions, 1, config=config)]), server=None if bootstrap == BOOTSTRAP else other)
 
 
 def everything_is_there(writers):

@@ -20,7 +20,7 @@ from confluent_kafka import OFFSET_BEGINNING, Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 from kafka import KafkaProducer
 
-from checks import check, control, equal, finish, true
+from checks import applied, check, control, equal, finish, true
 from harness import wait_until
 from kafka_tools import JAVA, TOOLS
 
@@ -191,12 +191,10 @@ def disturb(writers, way, node):
 
 
 admin = AdminClient({"bootstrap.servers": BROKERS})
-while len(admin.list_topics(timeout=20).brokers) < 3:
-    time.sleep(0.1)
 writers = [Librdkafka(), KafkaPython(), Java()]
 aio = Aiokafka()
 for topic in [writer.topic for writer in [*writers, aio]]:
-    list(admin.create_topics([NewTopic(topic, PARTITIONS)]).values())[0].result(20)
+    applied(admin.create_topics([NewTopic(topic, PARTITIONS)]))
 member, java_member = LibrdkafkaMember([writer.topic for writer in writers]), JavaMember([writers[0].topic])
 for thread in [*writers, aio, member, java_member]:
     thread.start()

@@ -15,7 +15,7 @@ from confluent_kafka import (Consumer, ConsumerGroupState, ConsumerGroupTopicPar
 from confluent_kafka.admin import AdminClient, NewPartitions, NewTopic
 
 import harness
-from checks import BOOTSTRAP, check, control, equal, finish, true
+from checks import BOOTSTRAP, applied, check, control, equal, finish, true
 
 PATIENCE = 40
 admin = AdminClient({"bootstrap.servers": BOOTSTRAP, "socket.timeout.ms": 10000})
@@ -87,7 +87,7 @@ class Member:
 
 
 def create(topic, partitions):
-    list(admin.create_topics([NewTopic(topic, partitions, 1)]).values())[0].result(20)
+    applied(admin.create_topics([NewTopic(topic, partitions, 1)]))
     return topic
 
 
@@ -210,7 +210,7 @@ for number, way in enumerate(WAYS):
         grown, pattern = create(f"grown-{number}", 1), f"^grown-{number}.*"
         with Member(f"{group}-grown", pattern, way) as one:
             balanced([one], grown, 1)
-            list(admin.create_partitions([NewPartitions(grown, 3)]).values())[0].result(20)
+            applied(admin.create_partitions([NewPartitions(grown, 3)]))
             balanced([one], grown, 3)
             create(f"grown-{number}-more", 1)
             wait_until(lambda: f"owned: {one.owned}", lambda: (f"grown-{number}-more", 0) in one.owned)

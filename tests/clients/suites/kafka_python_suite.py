@@ -6,7 +6,7 @@ from kafka import KafkaAdminClient, KafkaConsumer, KafkaProducer, TopicPartition
 from kafka.admin import ConfigResource, ConfigResourceType, NewPartitions, NewTopic
 from kafka.errors import TopicAlreadyExistsError, UnknownTopicOrPartitionError
 
-from checks import BOOTSTRAP, Skip, check, equal, finish, true
+from checks import BOOTSTRAP, Skip, check, equal, finish, true, wait_for_metadata
 
 admin = KafkaAdminClient(bootstrap_servers=BOOTSTRAP)
 
@@ -30,6 +30,7 @@ def read(topic, start, count, **settings):
 
 with check("admin: create, describe and list topics"):
     admin.create_topics([NewTopic("kp-a", 2, 1, topic_configs={"retention.ms": "5000"})])
+    wait_for_metadata()
     true("kp-a" in admin.list_topics(), "it is not listed")
     described = admin.describe_topics(["kp-a"])
     true("kp-a" in str(described), "it is not described")
@@ -41,6 +42,7 @@ with check("admin: create, describe and list topics"):
 
 with check("admin: create partitions, describe configs"):
     admin.create_partitions({"kp-a": NewPartitions(4)})
+    wait_for_metadata()
     text = str(admin.describe_configs([ConfigResource(ConfigResourceType.TOPIC, "kp-a")]))
     true("retention.ms" in text and "5000" in text, text)
 
@@ -52,6 +54,7 @@ for codec in (None, "gzip", "lz4", "snappy", "zstd"):
         except (AssertionError, RuntimeError) as error:
             raise Skip(f"kafka-python lacks the library for {codec}") from error
         admin.create_topics([NewTopic(topic, 1, 1)])
+        wait_for_metadata()
         futures = [producer.send(topic, key=b"k%d" % i, value=b"v%d" % i, headers=[("h", b"1"), ("h", b"2")], partition=0)
                    for i in range(500)]
         equal([future.get(15).offset for future in futures], list(range(500)), "offsets")
@@ -63,6 +66,7 @@ for codec in (None, "gzip", "lz4", "snappy", "zstd"):
 
 with check("producer: acks 0, 1, all and idempotent"):
     admin.create_topics([NewTopic("kp-acks", 1, 1)])
+    wait_for_metadata()
     for settings in ({"acks": 0, "enable_idempotence": False}, {"acks": 1, "enable_idempotence": False},
                      {"acks": "all"}, {"enable_idempotence": True}):
         producer = KafkaProducer(bootstrap_servers=BOOTSTRAP, **settings)
@@ -82,6 +86,7 @@ with check("consumer: beginning, end and offsets for times"):
 
 with check("group: two consumers share, one leaves, offsets are committed, admin describes and deletes"):
     admin.create_topics([NewTopic("kp-group", 4, 1)])
+    wait_for_metadata()
     producer = KafkaProducer(bootstrap_servers=BOOTSTRAP)
     for number in range(40):
         producer.send("kp-group", b"%d" % number, partition=number % 4).get(10)
@@ -116,6 +121,7 @@ with check("group: two consumers share, one leaves, offsets are committed, admin
 
 with check("admin: delete topics"):
     admin.delete_topics(["kp-a"])
+    wait_for_metadata()
     true("kp-a" not in admin.list_topics(), "it is still listed")
     try:
         admin.delete_topics(["kp-a"])

@@ -2,6 +2,8 @@
 // The kafkajs suite: producer and admin (its consumer only works in groups).
 const { Kafka, CompressionTypes, ConfigResourceTypes, logLevel } = require('kafkajs')
 const assert = require('assert')
+const { once } = require('events')
+const net = require('net')
 
 const kafka = new Kafka({
   clientId: 'suite', brokers: [process.env.BOOTSTRAP], logLevel: logLevel.NOTHING, retry: { retries: 6, initialRetryTime: 50 },
@@ -14,6 +16,12 @@ async function check (name, body) {
   } catch (error) {
     console.log(`FAIL ${name}: ${String(error.message || error).replace(/\n/g, ' / ')}`)
   }
+}
+
+// Waits until every live broker has all acknowledged changes.
+async function waitForMetadata () {
+  const [response] = await once(net.connect(process.env.CONTROL_PORT, '127.0.0.1').end('wait_for_metadata\n'), 'data')
+  assert.strictEqual(String(response), 'done\n')
 }
 
 async function refused (promise, type) {
@@ -45,6 +53,7 @@ async function main () {
     assert.strictEqual(await admin.createTopics({ topics: [{ topic: 'js-a', numPartitions: 3, configEntries: [{ name: 'cleanup.policy', value: 'compact' }] }] }), true)
     assert.strictEqual(await admin.createTopics({ topics: [{ topic: 'js-a' }] }), false)
     assert.strictEqual(await admin.createTopics({ validateOnly: true, waitForLeaders: false, topics: [{ topic: 'js-only' }] }), true)
+    await waitForMetadata()
     const topics = await admin.listTopics()
     assert.ok(topics.includes('js-a') && !topics.includes('js-only'))
   })
@@ -64,6 +73,7 @@ async function main () {
   await check('admin: describeConfigs and alterConfigs', async () => {
     const resources = [{ type: ConfigResourceTypes.TOPIC, name: 'js-a' }]
     await admin.alterConfigs({ resources: [{ ...resources[0], configEntries: [{ name: 'retention.ms', value: '12345' }] }] })
+    await waitForMetadata()
     const described = await admin.describeConfigs({ resources, includeSynonyms: true })
     const value = name => described.resources[0].configEntries.find(e => e.configName === name).configValue
     assert.strictEqual(value('retention.ms'), '12345')
@@ -139,6 +149,7 @@ async function main () {
   })
   await check('admin: deleteTopics', async () => {
     await admin.deleteTopics({ topics: ['js-times'] })
+    await waitForMetadata()
     assert.ok(!(await admin.listTopics()).includes('js-times'))
     await refused(admin.deleteTopics({ topics: ['js-times'] }), 'UNKNOWN_TOPIC_OR_PARTITION')
   })

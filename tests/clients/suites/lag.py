@@ -11,10 +11,9 @@ from typing import Any
 from confluent_kafka import Consumer, Message, Producer, ShareConsumer, TopicPartition
 
 import harness
-from checks import Skip, check, control, equal, finish, has
+from checks import Skip, check, control, equal, finish, has, wait_for_metadata
 from harness import CONSOLE, MONITORING, http
 from operator_tools import milena, milena_json
-from wire import wait_for_partitions
 
 ALL = os.environ["BROKERS"]
 BROKERS = ALL.split(",")
@@ -29,6 +28,7 @@ wait_for_value = functools.partial(harness.wait_for_value, seconds=SECONDS)
 
 def create(topic: str, partitions: int, *options: object) -> None:
     milena(ALL, "topics", "--create", "--topic", topic, "--partitions", partitions, *options)
+    wait_for_metadata()
 
 
 def write(topic: str, partitions: range, count: int, age: int = 0, writer: Producer = producer) -> None:
@@ -143,7 +143,7 @@ with check("the lag of a share group equals its unfinished records"):
 
 with check("the lag of an idle share group includes added partitions"):
     milena(ALL, "topics", "--alter", "--topic", "jobs", "--partitions", 2)
-    wait_for_partitions(ALL, "jobs", 2)
+    wait_for_metadata()
     # A new producer knows the added partition.
     write("jobs", range(1, 2), 20, writer=Producer({"bootstrap.servers": ALL, "log_level": 0}))
     wait_for_value("the lag", lambda: burrow("workers")[2], 27)

@@ -7,14 +7,9 @@ from confluent_kafka import (OFFSET_BEGINNING, OFFSET_END, Consumer, KafkaError,
 from confluent_kafka.admin import (AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, ConfigSource,
                                    NewPartitions, NewTopic, OffsetSpec, ResourceType)
 
-from checks import BOOTSTRAP, check, equal, finish, true
+from checks import BOOTSTRAP, applied, check, equal, finish, true
 
 admin = AdminClient({"bootstrap.servers": BOOTSTRAP, "socket.timeout.ms": 10000})
-
-
-def result(futures, seconds=20):
-    """Return the results of an admin call's futures, by key."""
-    return {key: future.result(seconds) for key, future in futures.items()}
 
 
 def error_of(future, seconds=20):
@@ -26,41 +21,25 @@ def error_of(future, seconds=20):
     raise AssertionError("no error")
 
 
-def topic_id(topic, seconds=10):
-    """Return a topic's id. Retry, because the broker that is queried may not know a new topic yet."""
-    deadline = time.monotonic() + seconds
-    while True:
-        try:
-            return str(result(admin.describe_topics(TopicCollection([topic])))[topic].topic_id)
-        except KafkaException:
-            if time.monotonic() > deadline:
-                raise
-            time.sleep(0.1)
+def topic_id(topic):
+    return str(applied(admin.describe_topics(TopicCollection([topic])))[topic].topic_id)
 
 
-def partitions_of(topic, count, seconds=10):
-    """Return a topic's partitions, retrying until there are `count` of them.
-
-    Metadata is requested for all topics, because a request by name could auto-create the topic.
-    """
-    deadline = time.monotonic() + seconds
-    while True:
-        topics = admin.list_topics(timeout=10).topics
-        partitions = topics[topic].partitions if topic in topics else {}
-        if len(partitions) == count or time.monotonic() > deadline:
-            return partitions
-        time.sleep(0.1)
+def partitions_of(topic):
+    """Return a topic's partitions. Metadata is requested for all topics, because a request by name could auto-create the topic."""
+    topics = admin.list_topics(timeout=10).topics
+    return topics[topic].partitions if topic in topics else {}
 
 
 def create(topic, partitions=1, **config):
-    result(admin.create_topics([NewTopic(topic, partitions, 1, config={k.replace("_", "."): str(v) for k, v in
-                                                                        config.items()})]))
+    applied(admin.create_topics([NewTopic(topic, partitions, 1, config={k.replace("_", "."): str(v) for k, v in
+                                                                         config.items()})]))
     return topic
 
 
 def describe(resource_type, name):
     resource = ConfigResource(resource_type, name)
-    return list(result(admin.describe_configs([resource])).values())[0]
+    return list(applied(admin.describe_configs([resource])).values())[0]
 
 
 def produce(topic, records, partition=0, **settings):
@@ -119,7 +98,7 @@ def values(messages):
 
 with check("admin: create a topic with counts and configs, and describe it"):
     create("rd-made", 3, cleanup_policy="compact", segment_bytes=2000000)
-    described = result(admin.describe_topics(TopicCollection(["rd-made"])))["rd-made"]
+    described = applied(admin.describe_topics(TopicCollection(["rd-made"])))["rd-made"]
     equal([p.id for p in described.partitions], [0, 1, 2], "partitions")
     true(described.partitions[0].leader.port == int(BOOTSTRAP.split(":")[1]), "the leader is this broker")
     equal([len(p.isr) for p in described.partitions], [1, 1, 1], "isr")
@@ -132,12 +111,12 @@ with check("admin: create a topic with counts and configs, and describe it"):
 
 with check("admin: create with an explicit assignment"):
     broker = list(admin.list_topics(timeout=10).brokers)[0]
-    result(admin.create_topics([NewTopic("rd-assigned", 2, replica_assignment=[[broker], [broker]])]))
-    partitions = partitions_of("rd-assigned", 2)
+    applied(admin.create_topics([NewTopic("rd-assigned", 2, replica_assignment=[[broker], [broker]])]))
+    partitions = partitions_of("rd-assigned")
     equal({number: p.replicas for number, p in partitions.items()}, {0: [broker], 1: [broker]})
 
 with check("admin: validate only creates nothing"):
-    result(admin.create_topics([NewTopic("rd-only", 1, 1)], validate_only=True))
+    applied(admin.create_topics([NewTopic("rd-only", 1, 1)], validate_only=True))
     true("rd-only" not in admin.list_topics(timeout=10).topics, "it was created")
 
 with check("admin: topic creation errors"):
@@ -151,8 +130,8 @@ with check("admin: topic creation errors"):
     equal(refused("rd-x", 1, 1, config={"retention.ms": "x"}), KafkaError.INVALID_CONFIG, "bad value")
 
 with check("admin: add partitions, never remove"):
-    result(admin.create_partitions([NewPartitions("rd-assigned", 4)]))
-    equal(len(partitions_of("rd-assigned", 4)), 4)
+    applied(admin.create_partitions([NewPartitions("rd-assigned", 4)]))
+    equal(len(partitions_of("rd-assigned")), 4)
     shrink = list(admin.create_partitions([NewPartitions("rd-assigned", 2)]).values())[0]
     equal(error_of(shrink).code(), KafkaError.INVALID_PARTITIONS)
 
@@ -165,20 +144,20 @@ with check("admin: incremental alter, append, subtract, delete"):
     def alter(name, value, operation):
         entry = ConfigEntry(name, value, incremental_operation=operation)
         resource = ConfigResource(ResourceType.TOPIC, "rd-assigned", incremental_configs=[entry])
-        return list(admin.incremental_alter_configs([resource]).values())[0]
-    alter("retention.ms", "4000000", AlterConfigOpType.SET).result(20)
-    alter("cleanup.policy", "compact", AlterConfigOpType.APPEND).result(20)
+        return admin.incremental_alter_configs([resource])
+    applied(alter("retention.ms", "4000000", AlterConfigOpType.SET))
+    applied(alter("cleanup.policy", "compact", AlterConfigOpType.APPEND))
     configs = describe(ResourceType.TOPIC, "rd-assigned")
     equal((configs["retention.ms"].value, configs["cleanup.policy"].value), ("4000000", "delete,compact"))
-    alter("cleanup.policy", "compact", AlterConfigOpType.SUBTRACT).result(20)
-    alter("retention.ms", "", AlterConfigOpType.DELETE).result(20)
+    applied(alter("cleanup.policy", "compact", AlterConfigOpType.SUBTRACT))
+    applied(alter("retention.ms", "", AlterConfigOpType.DELETE))
     configs = describe(ResourceType.TOPIC, "rd-assigned")
     equal((configs["retention.ms"].value, configs["cleanup.policy"].value), ("604800000", "delete"))
-    equal(error_of(alter("retention.ms", "soon", AlterConfigOpType.SET)).code(), KafkaError.INVALID_CONFIG)
+    equal(error_of(*alter("retention.ms", "soon", AlterConfigOpType.SET).values()).code(), KafkaError.INVALID_CONFIG)
 
 with check("admin: legacy alter replaces everything"):
     resource = ConfigResource(ResourceType.TOPIC, "rd-made", set_config={"segment.ms": "100000"})
-    result(admin.alter_configs([resource]))
+    applied(admin.alter_configs([resource]))
     configs = describe(ResourceType.TOPIC, "rd-made")
     equal((configs["segment.ms"].value, configs["cleanup.policy"].value), ("100000", "delete"))
 
@@ -195,7 +174,7 @@ with check("admin: list offsets (earliest, latest, max timestamp, by time)"):
     produce("rd-offsets", [(None, b"%d" % i, None, base + at) for i, at in enumerate((0, 5000, 3000))])
     def offset_of(spec):
         where = TopicPartition("rd-offsets", 0)
-        return list(result(admin.list_offsets({where: spec})).values())[0]
+        return list(applied(admin.list_offsets({where: spec})).values())[0]
     equal(offset_of(OffsetSpec.earliest()).offset, 0)
     equal(offset_of(OffsetSpec.latest()).offset, 3)
     equal((offset_of(OffsetSpec.max_timestamp()).offset, offset_of(OffsetSpec.max_timestamp()).timestamp),
@@ -204,7 +183,7 @@ with check("admin: list offsets (earliest, latest, max timestamp, by time)"):
     equal(offset_of(OffsetSpec.for_timestamp(base + 6000)).offset, -1)
 
 with check("admin: delete records advances the log start offset; reading before it is out of range"):
-    deleted = list(result(admin.delete_records([TopicPartition("rd-offsets", 0, 2)])).values())[0]
+    deleted = list(applied(admin.delete_records([TopicPartition("rd-offsets", 0, 2)])).values())[0]
     equal(deleted.low_watermark, 2)
     equal([(m.offset(), m.value()) for m in consume("rd-offsets", OFFSET_BEGINNING)], [(2, b"2")])
     try:
@@ -213,15 +192,15 @@ with check("admin: delete records advances the log start offset; reading before 
     except KafkaException as failure:
         equal(failure.args[0].code(), KafkaError._AUTO_OFFSET_RESET)
     equal([m.offset() for m in consume("rd-offsets", 0, **{"auto.offset.reset": "earliest"})], [2])
-    result(admin.delete_records([TopicPartition("rd-offsets", 0, OFFSET_END)]))
+    applied(admin.delete_records([TopicPartition("rd-offsets", 0, OFFSET_END)]))
     equal(offset_of(OffsetSpec.earliest()).offset, 3, "after deleting to the high watermark")
 
 with check("admin: a deleted topic is recreated with a new id and no records"):
     create("rd-again")
     produce("rd-again", [(None, b"old")])
     before = topic_id("rd-again")
-    result(admin.delete_topics(["rd-again"]))
-    true(not partitions_of("rd-again", 0), "the topic still exists")
+    applied(admin.delete_topics(["rd-again"]))
+    true(not partitions_of("rd-again"), "the topic still exists")
     equal(error_of(admin.delete_topics(["rd-again"])["rd-again"]).code(), KafkaError.UNKNOWN_TOPIC_OR_PART)
     create("rd-again")
     after = topic_id("rd-again")

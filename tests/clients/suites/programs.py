@@ -10,7 +10,7 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
 import harness
-from checks import control, true
+from checks import applied, control, true
 
 BROKERS = os.environ["BROKERS"]
 IS_CLUSTER = "," in BROKERS
@@ -23,9 +23,7 @@ wait_until = functools.partial(harness.wait_until, seconds=90, every=0.02)
 
 def create(topic, partitions):
     admin = AdminClient({"bootstrap.servers": BROKERS})
-    # In a cluster that has just started, some brokers may not be registered yet.
-    wait_until("all brokers are registered", lambda: len(admin.list_topics(timeout=30).brokers) == BROKERS.count(",") + 1)
-    admin.create_topics([NewTopic(topic, partitions)])[topic].result(30)
+    applied(admin.create_topics([NewTopic(topic, partitions)]))
 
 
 class Program(harness.Process):

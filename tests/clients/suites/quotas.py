@@ -9,7 +9,7 @@ import time
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from checks import BOOTSTRAP, SERVER, Skip, check, equal, finish, has, true
+from checks import BOOTSTRAP, SERVER, Skip, applied, check, equal, finish, has, true, wait_for_metadata
 from harness import DIRECT, MONITORING
 from kafka_tools import TOOLS, tool
 
@@ -25,6 +25,7 @@ def configs(*arguments, status=0):
 def quota(client, **values):
     given = ",".join(f"{key}={value}" for key, value in values.items())
     configs("--alter", "--entity-type", "clients", "--entity-name", client, "--add-config", given)
+    wait_for_metadata()
 
 
 def produce(client, seconds, topic="quotas", burst: int = 0):
@@ -93,7 +94,7 @@ with check("kafka-configs sets, describes and deletes quotas of users, clients, 
     configs("--alter", "--entity-type", "users", "--entity-default", "--delete-config", "controller_mutation_rate")
 
 with check("a producer is limited to its quota and receives a throttle time"):
-    admin.create_topics([NewTopic("quotas", 1)])["quotas"].result(20)
+    applied(admin.create_topics([NewTopic("quotas", 1)]))
     quota("slow", producer_byte_rate=RATE, consumer_byte_rate=RATE)
     rate, throttled = produce("slow", SECONDS, burst=10 * RATE)
     # Kafka's sampled rate is less even than a token bucket.

@@ -18,11 +18,10 @@ from confluent_kafka import AcknowledgeType, Consumer, KafkaError, Message, Prod
 from confluent_kafka.admin import (AclBinding, AclOperation, AclPermissionType, AdminClient, AlterConfigOpType, ConfigEntry,
                                    ConfigResource, NewPartitions, NewTopic, ResourcePatternType, ResourceType)
 
-from checks import Skip, check, control, equal, finish, true
+from checks import Skip, applied, check, control, equal, finish, true
 from harness import retry_read
 from operator_tools import milena_text
 from programs import BROKERS, IS_CLUSTER, JAVA, Program, Writer, create, wait_until
-from wire import wait_for_partitions
 
 CLIENTS = {
     "java": [*JAVA, "-cp", os.environ["SHARE_CLASSES"], "ShareWorker"],
@@ -62,7 +61,7 @@ def configure(group: str, settings: dict[str, object]) -> None:
     entries = [ConfigEntry(key, str(value), incremental_operation=AlterConfigOpType.SET)
                for key, value in {"share.auto.offset.reset": "earliest", **settings}.items()]
     resource = ConfigResource(ResourceType.GROUP, group, incremental_configs=entries)
-    admin.incremental_alter_configs([resource])[resource].result(30)
+    applied(admin.incremental_alter_configs([resource]))
 
 
 def produce(topic: str, values: Iterable[str], timestamp: int = 0, partition: int = 0) -> None:
@@ -133,7 +132,7 @@ def check_acknowledgements() -> None:
     for number, client in enumerate(CLIENTS):
         replicas = [1 + (number + shift) % 3 for shift in range(3)] if IS_CLUSTER else [1]
         topic = NewTopic(f"dlq.{client}", 1, replica_assignment=[replicas], config={"errors.deadletterqueue.group.enable": "true"})
-        admin.create_topics([topic])[topic.topic].result(30)
+        applied(admin.create_topics([topic]))
         configure(client, {"share.delivery.count.limit": 3, "errors.deadletterqueue.topic.name": topic.topic,
                            "errors.deadletterqueue.copy.record.enable": str(client != "franz-go").lower()})
     for worker in [Worker(client, client, "jobs") for client in CLIENTS]:
@@ -228,8 +227,7 @@ def check_added_partitions() -> None:
     worker = Worker("java", "growing", "growing")
     # The group starts at the latest offset, so its first record shows that it has started.
     worker.wait_for("a record", lambda: produce("growing", ["accept"]) or worker.events())
-    admin.create_partitions([NewPartitions("growing", 4)])["growing"].result(30)
-    wait_for_partitions(BROKERS, "growing", 4)
+    applied(admin.create_partitions([NewPartitions("growing", 4)]))
     for partition in range(1, 4):
         produce("growing", ["accept"] * 5, partition=partition)
     written = {Event("confirmed", partition, offset, 1) for partition in range(1, 4) for offset in range(5)}
@@ -275,7 +273,7 @@ def check_truncated_log() -> None:
 def check_acls() -> None:
     def allow(kind: ResourceType, name: str, operation: AclOperation) -> None:
         binding = AclBinding(kind, name, ResourcePatternType.LITERAL, "User:ANONYMOUS", "*", operation, AclPermissionType.ALLOW)
-        admin.create_acls([binding])[binding].result(30)
+        applied(admin.create_acls([binding]))
 
     create("guarded", 1)
     produce("guarded", ["secret"])

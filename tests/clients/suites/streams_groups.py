@@ -12,7 +12,7 @@ from typing import Any
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
 
 import harness
-from checks import check, equal, true
+from checks import applied, check, equal, true
 from harness import DIRECT, MONITORING, http
 from programs import BROKERS, JAVA, Program, wait_until
 
@@ -23,8 +23,7 @@ TOOL = "org.apache.kafka.tools.streams.StreamsGroupCommand"
 def configure(key: str, value: str) -> None:
     admin = AdminClient({"bootstrap.servers": BROKERS})
     entry = ConfigEntry(key, value, incremental_operation=AlterConfigOpType.SET)
-    for done in admin.incremental_alter_configs([ConfigResource("group", GROUP, incremental_configs=[entry])]).values():
-        done.result(30)
+    applied(admin.incremental_alter_configs([ConfigResource("group", GROUP, incremental_configs=[entry])]))
 
 
 def endpoint_setting() -> str:

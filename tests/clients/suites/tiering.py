@@ -15,7 +15,7 @@ from confluent_kafka import ElectionType, ShareConsumer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic, PartitionMetadata
 
 import harness
-from checks import SERVER, check, equal, finish, true
+from checks import SERVER, applied, check, equal, finish, true
 from harness import read_url, stores
 from tiering_clients import QUIET, Java, Librdkafka, Partition, Record, record_of
 
@@ -61,7 +61,7 @@ class Deployment:
         wait_until("all brokers are registered", lambda: len(self.admin.list_topics(timeout=30).brokers) == len(self.nodes))
 
     def create(self, topic: str, partitions: int) -> None:
-        self.admin.create_topics([NewTopic(topic, partitions, config=TOPIC_SETTINGS)])[topic].result(30)
+        applied(self.admin.create_topics([NewTopic(topic, partitions, config=TOPIC_SETTINGS)]), server=self.server)
 
     def milena(self, *arguments: str) -> str:
         return harness.milena(*arguments).stdout

@@ -6,12 +6,12 @@ import time
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from checks import BOOTSTRAP, check, equal, finish, true
+from checks import BOOTSTRAP, applied, check, equal, finish, true
 
 
 def create(topic, partitions):
     admin = AdminClient({"bootstrap.servers": BOOTSTRAP})
-    admin.create_topics([NewTopic(topic, partitions)])[topic].result(20)
+    applied(admin.create_topics([NewTopic(topic, partitions)]))
 
 
 def producer(name):

@@ -5,8 +5,6 @@ import time
 import uuid
 from collections.abc import Iterable
 
-import harness
-
 PRODUCE, FETCH, LIST_OFFSETS, METADATA, CREATE_TOPICS, DELETE_TOPICS = 0, 1, 2, 3, 19, 20
 BATCH_OVERHEAD = 61
 
@@ -174,10 +172,6 @@ class Connection:
 
     def topic_id(self, name):
         """Return a topic's id, or None while the broker does not know the topic or its leader."""
-        return self.describe_topic(name)[0]
-
-    def describe_topic(self, name: str) -> tuple[uuid.UUID | None, int]:
-        """Return the result of `topic_id`, and the number of partitions that this broker knows."""
         asked = compact_many([bytes(16) + compact(name) + b"\0"]) + b"\0\0\0\0"
         answer = self.ask(METADATA, 10, asked, flexible=True)
         answer.skip(5)
@@ -193,9 +187,9 @@ class Connection:
         answer.skip(answer.unsigned() - 1)
         topic_id = answer.uuid()
         answer.skip(1)
-        partitions = answer.unsigned() - 1
+        answer.unsigned()
         leaderless = code or answer.take("h")
-        return None if leaderless else topic_id, partitions
+        return None if leaderless else topic_id
 
     def delete_topic(self, name):
         answer = self.ask(DELETE_TOPICS, 1, many([text(name)]) + struct.pack(">i", 10000))
@@ -270,11 +264,3 @@ class Connection:
                 found.append((topic, partition, error, high_watermark, size))
             answer.tags()
         return code, session, found
-
-
-def wait_for_partitions(brokers: str, topic: str, count: int) -> None:
-    """Wait until every broker knows `count` partitions. librdkafka fails a record if the broker that it asks lacks its partition."""
-    for broker in brokers.split(","):
-        connection = Connection(broker)
-        with connection.socket:
-            harness.wait_for_value(f"the partition count on {broker}", lambda: connection.describe_topic(topic)[1], count, every=0.02)

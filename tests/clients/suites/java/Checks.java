@@ -66,12 +66,16 @@ final class Checks {
         }
     }
 
+    /** Returns the result of an admin call, once every live broker has its changes. */
     static <T> T get(KafkaFuture<T> future) throws Exception {
+        T result;
         try {
-            return future.get(20, TimeUnit.SECONDS);
+            result = future.get(20, TimeUnit.SECONDS);
         } catch (TimeoutException error) {
             throw new RerunnableTimeout("an admin call has no result after 20 s");
         }
+        control("wait_for_metadata");
+        return result;
     }
 
     /** Returns the error that a call fails with, which must be of the expected class. */
@@ -89,7 +93,7 @@ final class Checks {
         }
     }
 
-    /** Makes the runner stop, kill or start the server, and waits until it has done so. */
+    /** Makes the runner call a method of the server, such as stop, and waits until it has done so. */
     static void control(String command) throws Exception {
         try (Socket socket = new Socket("127.0.0.1", Integer.parseInt(System.getenv("CONTROL_PORT")))) {
             socket.getOutputStream().write((command + "\n").getBytes(StandardCharsets.UTF_8));

@@ -4,7 +4,7 @@ import threading
 import time
 from collections.abc import Iterator, Sequence
 
-from checks import equal, true
+from checks import applied, equal, true
 from confluent_kafka import Consumer, KafkaError, Message, Producer, ShareConsumer, TopicPartition
 from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource, ResourceType
 
@@ -144,7 +144,7 @@ class ShareGroupConsumer(Writer):
         super().__init__(cluster, name)
         reset = ConfigEntry("share.auto.offset.reset", "earliest", incremental_operation=AlterConfigOpType.SET)
         group = ConfigResource(ResourceType.GROUP, name, incremental_configs=[reset])
-        cluster.admin.incremental_alter_configs([group])[group].result(DEADLINE_SECONDS)
+        applied(cluster.admin.incremental_alter_configs([group]), DEADLINE_SECONDS, cluster.server)
         self.consumer: ShareConsumer | None = None
 
     def round(self) -> None:
