@@ -73,9 +73,10 @@ class Broker(Process):
         return False
 
     def start(self, seconds: float | None = None) -> float:
-        """Start the node, and return the milliseconds from its launch until it was ready."""
-        self.prepare()
-        self.spawn()
+        """Start the node unless it is running, and return the milliseconds from its launch until it was ready."""
+        if self.has_exited():
+            self.prepare()
+            self.spawn()
         self.wait_until_ready(seconds)
         return (time.perf_counter() - self.launched_at) * 1000
 
