@@ -12,7 +12,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 /// The time after which a stuck test fails. Far longer than any operation should take.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
-/// The interval at which [`wait_until`] polls.
+/// The interval at which [`wait_until`] and [`until`] poll.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Lets later child processes receive SIGHUP, even if this process ignores it, as under `nohup`. A
@@ -37,6 +37,18 @@ pub(crate) fn wait_until<T>(description: &str, mut check: impl FnMut() -> Option
         std::thread::sleep(POLL_INTERVAL);
     }
     panic!("timed out after {TIMEOUT:?} waiting for: {description}");
+}
+
+/// Polls until the condition holds, for example until every broker has a metadata change. Panics
+/// after [`TIMEOUT`].
+pub(crate) async fn until(description: &str, mut condition: impl AsyncFnMut() -> bool) {
+    let polling = async {
+        while !condition().await {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    };
+    let result = tokio::time::timeout(TIMEOUT, polling).await;
+    result.unwrap_or_else(|_| panic!("timed out after {TIMEOUT:?} waiting until {description}"));
 }
 
 /// A running `milena serve`.

@@ -15,7 +15,7 @@ use milena::model::{DirectoryId, Offset};
 use milena::storage::disk::{Call, Disk, FaultyDisk, MemoryDisk, MountedDisk};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::binary::{array, request, text};
+use crate::binary::{array, request, text, until};
 
 const ALTER_REPLICA_LOG_DIRS: i16 = 34;
 const DESCRIBE_LOG_DIRS: i16 = 35;
@@ -391,13 +391,8 @@ async fn a_cordoned_directory_takes_no_new_partitions_and_no_moves() {
     assert_eq!(describe(&broker).await, ["/a:", "/b: t-0=0 t-1=0 t-2=0"]);
     assert_eq!(alter(&broker, "t", 0, "/a").await, 39);
     assert_eq!(set(&broker, "cordoned.log.dirs", "*").await, 0);
-    let image = || broker.image();
-    for _ in 0..2000 {
-        if image().brokers.values().all(|broker| broker.is_cordoned()) {
-            break;
-        }
-        tokio::time::sleep(std::time::Duration::from_millis(5)).await;
-    }
+    let is_cordoned = async || broker.image().brokers.values().all(|it| it.is_cordoned());
+    until("the broker is cordoned", is_cordoned).await;
     let refused = broker
         .create_topic("u", 1, &[])
         .await

@@ -5,7 +5,6 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
-use std::time::Duration;
 
 use milena::broker::{Broker, BrokerHandle, Environment};
 use milena::config::ServerConfig;
@@ -15,7 +14,7 @@ use milena::storage::disk::{Disk, MemoryDisk};
 use milena::testing::{Faults, spawn_cluster};
 use tokio::sync::oneshot;
 
-use crate::binary::{Client, TIMEOUT, array, text};
+use crate::binary::{Client, array, text, until};
 
 const PRODUCE: i16 = 0;
 const FETCH: i16 = 1;
@@ -274,13 +273,8 @@ async fn a_cluster_has_started_only_when_every_broker_lists_the_others() {
     let lists_3 = |broker: &BrokerHandle| !broker.image().brokers[&BrokerId(3)].fenced;
 
     faults.isolate(3);
-    let fenced = async {
-        while cluster.running().take(2).any(lists_3) {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    };
-    let fenced = tokio::time::timeout(TIMEOUT, fenced).await;
-    fenced.expect("broker 3 is fenced");
+    let is_fenced = async || !cluster.running().take(2).any(lists_3);
+    until("broker 3 is fenced", is_fenced).await;
     faults.reconnect(3);
     cluster.start_all().await.expect("start the cluster");
     assert!(cluster.running().all(lists_3), "after an isolation");

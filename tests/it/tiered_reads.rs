@@ -27,6 +27,8 @@ use milena::storage::StorageError;
 use milena::storage::disk::{Call, Disk, FaultyDisk, MemoryDisk, MountedDisk};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
+use crate::binary::until;
+
 const TOPIC: &str = "tiered";
 const BROKER_SETTINGS: &[(&str, &str)] = &[
     ("log.dirs", "/data"),
@@ -120,9 +122,10 @@ impl Fixture {
             let topic = image.topic(TOPIC);
             topic.is_some_and(|it| *it.partitions[0].replicas == [BrokerId(broker)])
         };
-        while !self.cluster.running().all(has_moved) || self.list_offset(0, -1).await.is_err() {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
+        until("every broker knows the new replica", async || {
+            self.cluster.running().all(has_moved) && self.list_offset(0, -1).await.is_ok()
+        })
+        .await;
     }
 
     /// Writes one batch per offset. A record's timestamp is ten times its offset.
@@ -139,13 +142,10 @@ impl Fixture {
     }
 
     async fn until_local_start(&self, partition: i32, offset: i64) {
-        let polling = async {
-            while self.list_offset(partition, -4).await.unwrap_or(-1) < offset {
-                tokio::time::sleep(Duration::from_millis(10)).await;
-            }
-        };
-        let result = tokio::time::timeout(DEADLINE, polling).await;
-        result.expect("the local segments are deleted");
+        until("the local segments are deleted", async || {
+            self.list_offset(partition, -4).await.unwrap_or(-1) >= offset
+        })
+        .await;
     }
 
     async fn call<R: RequestResponsePair>(&self, version: i16, request: R) -> R::Response {

@@ -5,7 +5,6 @@ use std::cell::RefCell;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use milena::broker::{BrokerHandle, EmbeddedCluster, Environment, PartitionHandle};
@@ -16,6 +15,8 @@ use milena::model::{
 };
 use milena::record::BatchBuilder;
 use milena::storage::disk::{Disk, FaultyDisk, MemoryDisk, MountedDisk};
+
+use crate::binary::until;
 
 const TOPIC: &str = "tiered";
 const LOG_DIRS: [&str; 2] = ["/data", "/spare"];
@@ -49,17 +50,6 @@ struct Fixture {
     cluster: EmbeddedCluster,
     disks: Vec<MemoryDisk>,
     bucket: FaultyDisk,
-}
-
-/// Polls until the condition holds. The deadline only ends a test that would hang.
-async fn until(what: &str, mut condition: impl AsyncFnMut() -> bool) {
-    let polling = async {
-        while !condition().await {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    };
-    let result = tokio::time::timeout(Duration::from_secs(40), polling).await;
-    result.unwrap_or_else(|_| panic!("timed out waiting until {what}"));
 }
 
 /// Returns a batch with the record for `offset`, from a producer that writes only this batch.
