@@ -3,21 +3,29 @@ import contextlib
 import os
 import pathlib
 import shutil
+import signal
 import socket
 import subprocess
 import time
 from collections.abc import Callable, Mapping, Sequence
+from typing import Any, ClassVar
 
-from . import kafka
+from . import kafka, metadata
 from .commands import milena
+from .files import list_files
 from .network import API_VERSIONS, free_port
 from .paths import milena_binary
 from .processes import Process
-from .waiting import wait_until
+from .waiting import RerunnableTimeout, wait_until
 
 
 def write_properties(path: pathlib.Path, settings: Mapping[str, object]) -> None:
     path.write_text("".join(f"{key}={value}\n" for key, value in settings.items() if value is not None))
+
+
+def panics(log: str) -> list[str]:
+    """Return the lines of a log that report a Rust panic. A broker survives the panics of most actors."""
+    return [line for line in log.splitlines() if " panicked at " in line]
 
 
 class Broker(Process):
@@ -28,6 +36,8 @@ class Broker(Process):
     # Whether a start waits for a response to ApiVersions, which needs a plaintext listener, or only for an open port.
     awaits_response = False
     has_own_session = True
+    # Receives each entry of any node's `crashes`. A suite reports the crashes of its own nodes with it.
+    on_crash: ClassVar[Callable[[str], None] | None] = None
 
     def __init__(self, directory: pathlib.Path | str, overrides: Sequence[str] = (), port: int | None = None) -> None:
         self.directory = pathlib.Path(directory).absolute()
@@ -39,6 +49,10 @@ class Broker(Process):
         self.data_dir = self.directory / "data"
         self.overrides = [override.replace("{data}", str(self.data_dir)) for override in overrides]
         self.nodes: list[Broker] = [self]
+        # The panics and unexpected exits of all launches. The list is complete after `stop` or `kill`.
+        self.crashes: list[str] = []
+        # Whether the node was launched, and the test has not ended it since.
+        self.should_run = False
 
     def command(self) -> Sequence[object]:
         raise NotImplementedError
@@ -59,15 +73,55 @@ class Broker(Process):
         return False
 
     def start(self, seconds: float | None = None) -> float:
-        """Start the node, and return the milliseconds from its launch until it was ready."""
-        self.prepare()
-        self.spawn()
+        """Start the node unless it is running, and return the milliseconds from its launch until it was ready."""
+        if self.has_exited():
+            self.prepare()
+            self.spawn()
         self.wait_until_ready(seconds)
         return (time.perf_counter() - self.launched_at) * 1000
 
+    def launch(self, command: Sequence[object], **options: Any) -> None:
+        if self.has_exited():
+            self.record_end(is_expected=False)
+        super().launch(command, **options)
+        self.should_run = True
+
+    def stop(self, number: signal.Signals = signal.SIGTERM, seconds: float | None = None) -> float:
+        was_running = not self.has_exited()
+        milliseconds = super().stop(number, seconds)
+        self.record_end(is_expected=was_running and (self.child.returncode >= 0 or self.child.returncode == -number))
+        return milliseconds
+
+    def kill(self) -> None:
+        was_running = not self.has_exited()
+        super().kill()
+        self.record_end(is_expected=was_running and self.child.returncode == -signal.SIGKILL)
+
+    def wait_for_exit(self, seconds: float = 120) -> int:
+        """Wait for an exit that the test expects, and return its status. A panic or a fatal signal is still a crash."""
+        wait_until(f"{self.name} exits, see {self.log}", self.has_exited, seconds=seconds)
+        self.record_end(is_expected=self.child.returncode >= 0)
+        return self.child.returncode
+
+    def record_end(self, is_expected: bool) -> None:
+        """Record the first panic and an unexpected exit, once per launch."""
+        if not self.should_run:
+            return
+        self.should_run = False
+        found = panics(self.output())[:1] if self.log.exists() else []
+        if not is_expected:
+            found.append(f"{self.name} exited unexpectedly with status {self.child.returncode}")
+        for crash in found:
+            self.crashes.append(f"{crash:.400}, see {self.log}")
+            if Broker.on_crash:
+                Broker.on_crash(self.crashes[-1])
+
+    def wait_for_metadata(self) -> None:
+        """A single Milena node publishes a change before it acknowledges it, so there is nothing to wait for."""
+
     def evict(self, pattern: str = "*/*.log") -> None:
         """Drop data files from the page cache. Dirty pages cannot be dropped, so they are written first."""
-        for path in self.data_dir.glob(pattern):
+        for path in list_files(self.data_dir, pattern):
             with contextlib.suppress(FileNotFoundError), open(path, "rb") as file:
                 os.fdatasync(file)
                 os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
@@ -121,6 +175,10 @@ class Kafka(Broker):
             identity = ["-t", "MkU3OEVBNTcwNTJENDM2Qk"] if has_voters else ["--standalone", "-t", self.storage_tool("random-uuid")]
             self.storage_tool("format", *identity, "-c", str(self.config))
 
+    def wait_for_metadata(self) -> None:
+        """Kafka's controller acknowledges a change before the broker in the same process has published it."""
+        wait_for_offset(self.nodes, metadata.committed_offset)
+
     @staticmethod
     def storage_tool(*arguments: str) -> str:
         return subprocess.run(kafka.java("kafka.tools.StorageTool", *arguments), check=True, capture_output=True, text=True).stdout.strip()
@@ -157,7 +215,11 @@ class Cluster:
         def is_formed() -> bool:
             listings = (milena("brokers", "list-endpoints", "-b", node.bootstrap, status=None).stdout for node in self.nodes)
             return all(listing.count("unfenced") == len(self.nodes) for listing in listings)
-        wait_until("all brokers are unfenced", is_formed)
+        wait_until("all brokers are unfenced", is_formed, raises=RerunnableTimeout)
+
+    def wait_for_metadata(self) -> None:
+        """Wait until every live broker serves all acknowledged changes. The broker that acknowledged a change already does."""
+        wait_for_offset(self.nodes, metadata.published_offset)
 
     def stop(self) -> None:
         for node in self.nodes:
@@ -214,6 +276,22 @@ class Node(Broker):
     def lose_disk(self) -> None:
         self.kill()
         shutil.rmtree(self.data_dir)
+
+
+def wait_for_offset(nodes: Sequence[Broker], read_target: Callable[[int], int]) -> None:
+    """Wait until each live node has published the highest metadata offset that `read_target` returns for their ports."""
+    target: int | None = None
+
+    def is_published() -> bool:
+        nonlocal target
+        ports = [node.port for node in nodes if not node.has_exited() and not node.is_paused]
+        # A node that is starting or stopping does not respond.
+        with contextlib.suppress(OSError):
+            if target is None:
+                target = max(map(read_target, ports), default=0)
+            return all(metadata.published_offset(port) >= target for port in ports)
+        return False
+    wait_until(lambda: f"every live broker has metadata offset {target}", is_published, seconds=60, every=0.02, raises=RerunnableTimeout)
 
 
 def start(*nodes: Broker) -> None:

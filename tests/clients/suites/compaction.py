@@ -15,7 +15,7 @@ from kafka import KafkaConsumer
 from kafka import TopicPartition as KafkaPythonPartition
 
 import harness
-from checks import BOOTSTRAP, check, control, equal, finish, true
+from checks import BOOTSTRAP, applied, check, control, equal, finish, true
 
 DATA_DIR = pathlib.Path(os.environ["DATA_DIR"])
 TOPIC = "table"
@@ -31,7 +31,7 @@ def create(topic, **config):
     settings = {"cleanup.policy": "compact", "segment.bytes": str(1 << 20), "min.cleanable.dirty.ratio": "0.01", **config}
     # DATA_DIR belongs to the first broker.
     first = min(admin.list_topics(timeout=20).brokers)
-    admin.create_topics([NewTopic(topic, 1, replica_assignment=[[first]], config=settings)])[topic].result(20)
+    applied(admin.create_topics([NewTopic(topic, 1, replica_assignment=[[first]], config=settings)]))
 
 
 def read_all(topic):
@@ -188,7 +188,7 @@ with check("compact,delete compacts the log and deletes expired segments"):
     from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource, ResourceType
     entry = ConfigEntry("retention.ms", "1000", incremental_operation=AlterConfigOpType.SET)
     resource = ConfigResource(ResourceType.TOPIC, "both", incremental_configs=[entry])
-    admin.incremental_alter_configs([resource])[resource].result(20)
+    applied(admin.incremental_alter_configs([resource]))
     wait_until("retention", lambda: not any(key.startswith(b"key") for _, key, _ in read_all("both")))
 
 with check("committed offsets survive compaction of the offsets topic"):
@@ -199,14 +199,7 @@ with check("committed offsets survive compaction of the offsets topic"):
     equal(consumer.committed([TopicPartition(TOPIC, 0)], 20)[0].offset, 399)
     control("kill")
     control("start")
-
-    def committed():
-        try:
-            return consumer.committed([TopicPartition(TOPIC, 0)], 20)[0].offset
-        except KafkaException as error:
-            # The coordinator is still loading.
-            true(error.args[0].retriable() or error.args[0].code() == KafkaError.NOT_COORDINATOR, str(error))
-    equal(wait_until("the committed offset", committed), 399)
+    equal(harness.retry_read(lambda: consumer.committed([TopicPartition(TOPIC, 0)], 20))[0].offset, 399)
     consumer.close()
 
 with check("DumpLogSegments reads the compacted segments without errors"):

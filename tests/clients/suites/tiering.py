@@ -15,7 +15,7 @@ from confluent_kafka import ElectionType, ShareConsumer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic, PartitionMetadata
 
 import harness
-from checks import SERVER, check, equal, finish, true
+from checks import SERVER, applied, check, equal, finish, true
 from harness import read_url, stores
 from tiering_clients import QUIET, Java, Librdkafka, Partition, Record, record_of
 
@@ -61,14 +61,14 @@ class Deployment:
         wait_until("all brokers are registered", lambda: len(self.admin.list_topics(timeout=30).brokers) == len(self.nodes))
 
     def create(self, topic: str, partitions: int) -> None:
-        self.admin.create_topics([NewTopic(topic, partitions, config=TOPIC_SETTINGS)])[topic].result(30)
+        applied(self.admin.create_topics([NewTopic(topic, partitions, config=TOPIC_SETTINGS)]), server=self.server)
 
     def milena(self, *arguments: str) -> str:
         return harness.milena(*arguments).stdout
 
     def metadata(self, partition: Partition) -> PartitionMetadata | None:
         """Return the state of a partition, or None unless all its replicas are in sync."""
-        topic = self.admin.list_topics(timeout=30).topics.get(partition.topic)
+        topic = harness.retry_read(lambda: self.admin.list_topics(timeout=30)).topics.get(partition.topic)
         state = topic and topic.partitions.get(partition.index)
         return state if state and state.leader > 0 and len(state.isrs) == len(state.replicas) else None
 
@@ -87,7 +87,7 @@ class Deployment:
 
     def segments(self, node: harness.Broker, partition: Partition) -> list[int]:
         """Return the base offsets of the segments on a broker's disk."""
-        return sorted(int(path.stem) for path in node.data_dir.glob(f"{partition.topic}-{partition.index}/*.log"))
+        return sorted(int(path.stem) for path in harness.list_files(node.data_dir, f"{partition.topic}-{partition.index}/*.log"))
 
     def objects(self) -> set[str]:
         return {key for key in self.store.keys(self.bucket) if key.startswith("topics/")}
@@ -290,7 +290,7 @@ class Deployment:
         true("interval.ms=4321" in self.milena(*subscription, "--describe"), "the subscription is lost")
         wait_until("the user exists", lambda: "rescuer" in self.admin.describe_user_scram_credentials().result(30))
         consumer = self.librdkafka.consumer(self.events[0])
-        equal(consumer.committed([TopicPartition("events", 0)], 60)[0].offset, GROUP_OFFSET, "the group's offset")
+        equal(harness.retry_read(lambda: consumer.committed([TopicPartition("events", 0)], 60))[0].offset, GROUP_OFFSET, "the group's offset")
         consumer.close()
         described = self.milena("topics", "--bootstrap-server", first.bootstrap, "--describe", "--topic", "events")
         true("local.retention.bytes=1" in described, f"the topic lost its configuration: {described}")

@@ -1,10 +1,12 @@
-"""Runs overload scenarios, each against new brokers, and prints one line per run: ok or FAIL, and the figures that it observed.
+"""Runs overload scenarios, each against new brokers, and prints one line per run: ok, FAIL or TIME, and the figures that it observed.
 
 Every scenario also checks that no broker exits or exceeds its memory bound, and that the controller and the ISRs do not change.
+A run that timed out while its brokers started (TIME) is rerun once, after the others.
 The exit status is 1 if a run failed. The logs of a failed run are kept.
 """
 import argparse
 import contextlib
+import functools
 import multiprocessing
 import os
 import pathlib
@@ -16,8 +18,10 @@ import tempfile
 import time
 import traceback
 from collections.abc import Callable
+from multiprocessing.connection import Connection
 
 import harness
+from harness.reruns import FAIL, Attempt, run_jobs, summarize, verdict_of
 
 from . import connections, crowds, disks, large_requests, much_state, producers, small_memory
 from .deployment import Deployment
@@ -66,6 +70,14 @@ SCENARIOS: dict[str, tuple[Scenario, tuple[int, ...]]] = {
     "share-session": (large_requests.share_session, BOTH),
     "long-strings": (large_requests.long_strings, BOTH),
 }
+# The runs of --core, as (scenario, nodes). --rest selects all others.
+CORE = {
+    ("paused-small", 3), ("small-pool", 3),  # deadlocks between producers and replication
+    ("large-requests", 1), ("unpacking", 1),  # the memory limit
+    ("slow-disk", 1),
+    ("stalled-consumers", 1), ("stalled-large", 1),
+    ("all-features", 3),
+}
 
 
 def time_out(*_: object) -> None:
@@ -78,43 +90,49 @@ def describe(error: BaseException) -> str:
     return f"{type(error).__name__}: {str(error)[:600]} ({places})"
 
 
-def run(name: str, nodes: int, options: argparse.Namespace) -> None:
-    """Run one scenario, and end the process with its result. That also ends clients that are blocked on a failed broker."""
+def run(name: str, nodes: int, options: argparse.Namespace, directory: pathlib.Path, parent: Connection) -> None:
+    """Run one scenario, send its verdict and text, and end the process. That also ends clients that are blocked on a failed broker."""
     began = time.monotonic()
-    directory = pathlib.Path(tempfile.mkdtemp(prefix=f"milena-overload-{name}-"))
     cluster = Deployment(directory, nodes, is_full_size=options.full, may_use_cgroups=not options.no_cgroups)
     signal.signal(signal.SIGALRM, time_out)
     signal.alarm(RUN_SECONDS_MAX)
+    verdict = "ok"
     failures = []
     try:
         SCENARIOS[name][0](cluster)
         cluster.check_stability()
     except (Exception, KeyboardInterrupt) as error:
+        # Under load, every timeout may be a deadlock.
+        verdict = FAIL if cluster.has_started else verdict_of(error)
         failures.append(describe(error))
     finally:
         for number in (signal.SIGINT, signal.SIGTERM, signal.SIGALRM):
             signal.signal(number, signal.SIG_IGN)
-        failures = cluster.close() + failures
+        if violations := cluster.close():
+            verdict = FAIL
+            failures = violations + failures
     if failures:
         cluster.note(f"logs in {directory}")
     else:
         shutil.rmtree(directory)
-    title = f"{name}, {nodes} node{'s' * (nodes > 1)}, {time.monotonic() - began:.0f} s"
-    print(f"{'FAIL' if failures else 'ok':4} {title}: {'; '.join(failures + cluster.notes)}", flush=True)
-    os._exit(bool(failures))
+    parent.send((verdict, "; ".join([f"{time.monotonic() - began:.0f} s", *failures, *cluster.notes])))
+    os._exit(0)
 
 
-def passes(name: str, nodes: int, options: argparse.Namespace) -> bool:
-    child = multiprocessing.get_context("fork").Process(target=run, args=(name, nodes, options))
+def run_in_child(name: str, nodes: int, options: argparse.Namespace, attempt: Attempt) -> None:
+    attempt.logs = pathlib.Path(tempfile.mkdtemp(prefix=f"milena-overload-{name}-"))
+    receiver, sender = multiprocessing.Pipe(duplex=False)
+    child = multiprocessing.get_context("fork").Process(target=run, args=(name, nodes, options, attempt.logs, sender))
     child.start()
     try:
         child.join()
     finally:
         child.terminate()
         child.join()
-    if child.exitcode not in (0, 1):
-        print(f"FAIL {name}: the scenario's process ended with status {child.exitcode}", flush=True)
-    return child.exitcode == 0
+        if receiver.poll():
+            attempt.report(*receiver.recv())
+        else:
+            attempt.report(FAIL, f"the scenario's process ended with status {child.exitcode}; logs in {attempt.logs}")
 
 
 def parse_options() -> argparse.Namespace:
@@ -124,13 +142,20 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--nodes", type=int, choices=BOTH, help="run only on this number of nodes")
     parser.add_argument("--no-cgroups", action="store_true", help="limit memory with milena.memory.bytes even if a cgroup can be created")
     parser.add_argument("--override", action="append", default=[], metavar="KEY=VALUE", help="a broker setting; may be repeated")
-    parser.add_argument("--list", action="store_true", help="list the scenarios")
+    parser.add_argument("--core", action="store_true", help=f"select {len(CORE)} runs that cover the main kinds of overload")
+    parser.add_argument("--rest", action="store_true", help="select the runs that are not in the core")
+    parser.add_argument("--install", action="store_true", help="install the clients and exit")
+    parser.add_argument("--list", action="store_true", help="list the selected scenarios with their numbers of nodes")
     parser.add_argument("scenario", nargs="*", help="the scenarios to run (default: all)")
     options = parser.parse_args()
+    if options.core + options.rest + bool(options.scenario) > 1:
+        parser.error("give only one of --core, --rest and scenario names")
     if unknown := set(options.scenario) - set(SCENARIOS):
         parser.error(f"unknown scenario {', '.join(unknown)}; the scenarios are {', '.join(SCENARIOS)}")
     options.runs = [(name, nodes) for name in options.scenario or SCENARIOS for nodes in SCENARIOS[name][1]
                     if options.nodes in (None, nodes)]
+    if options.core or options.rest:
+        options.runs = [one for one in options.runs if (one in CORE) == options.core]
     if not options.runs:
         parser.error(f"these scenarios do not apply to --nodes {options.nodes}")
     return options
@@ -138,10 +163,16 @@ def parse_options() -> argparse.Namespace:
 
 def main() -> int:
     options = parse_options()
+    if options.install:
+        # tests/clients/overload has already installed the clients.
+        return 0
     if options.list:
         for name, (scenario, _) in SCENARIOS.items():
-            print(f"{name:18} {(scenario.__doc__ or '').splitlines()[0]}")
+            if sizes := ",".join(str(nodes) for selected, nodes in options.runs if selected == name):
+                print(f"{name:18} {sizes:4} {(scenario.__doc__ or '').splitlines()[0]}")
         return 0
+    # `Deployment.close` reports the crashes.
+    harness.Broker.on_crash = None
     harness.Milena.final_overrides = options.override
     if options.binary:
         os.environ["MILENA_BIN"] = options.binary
@@ -152,11 +183,12 @@ def main() -> int:
     _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
     signal.signal(signal.SIGTERM, signal.default_int_handler)
+    jobs = [(f"{name}, {nodes} node{'s' * (nodes > 1)}", functools.partial(run_in_child, name, nodes, options))
+            for name, nodes in options.runs]
     with contextlib.suppress(KeyboardInterrupt):
-        results = [passes(name, nodes, options) for name, nodes in options.runs]
-        print(f"{results.count(True)} passed, {results.count(False)} failed")
-        return 0 if all(results) else 1
+        return summarize(run_jobs(jobs), shows_skipped=False)
     return 130
 
 
-sys.exit(main())
+if __name__ == "__main__":
+    sys.exit(main())

@@ -43,6 +43,7 @@ class Deployment:
         self.memory = PeakMemory(self.nodes)
         self.memory_mib_max = 0
         self.expects_isr_changes = False
+        self.has_started = False
 
     def size(self, short: int, full: int) -> int:
         return full if self.is_full_size else short
@@ -79,6 +80,7 @@ class Deployment:
         self.quorum_at_start = self.quorum()
         self.controller = self.nodes[self.quorum_at_start[0] - 1]
         self.others = [node for node in self.nodes if node is not self.controller]
+        self.has_started = True
 
     def wait_until_synced(self) -> None:
         for node in self.nodes:
@@ -88,11 +90,11 @@ class Deployment:
         return {"bootstrap.servers": self.bootstrap, "log_level": 0, **(settings or {})}
 
     def wait(self, what: str, condition: Callable[[], object], seconds: int = DEADLINE_SECONDS) -> None:
-        """Wait for a condition. It fails at once if a broker exits."""
+        """Wait for a condition. It fails at once if a broker exits. After the start, a timeout may be a deadlock or a lost record."""
         def holds() -> object:
-            true(not self.exits(), f"a broker exited before: {what}")
+            true(not any(node.should_run and node.has_exited() for node in self.nodes), f"a broker exited before: {what}")
             return condition()
-        wait_until(what, holds, seconds=seconds, every=0.05)
+        wait_until(what, holds, seconds=seconds, every=0.05, raises=harness.WaitTimeout if self.has_started else harness.RerunnableTimeout)
 
     def create(self, topic: str, partitions: int, config: Mapping[str, object] | None = None,
                leader: harness.Broker | None = None) -> list[Target]:
@@ -150,16 +152,11 @@ class Deployment:
         for node in self.nodes:
             equal(sum(self.series(node, "milena_actor_panics_total").values()), 0, f"the number of panics in {node.log}")
 
-    def exits(self) -> list[str]:
-        """Describe the brokers that have exited."""
-        return [f"node {number} exited with status {node.process.returncode}" for number, node in enumerate(self.nodes, 1)
-                if node.process and node.process.poll() is not None]
-
     def close(self) -> list[str]:
         """Kill the brokers, remove their data and cgroups, and return the violations of liveness and of the memory bound."""
         peak_mib = self.memory.sample()
-        failures = self.exits()
         self.server.kill()
+        failures = [crash for node in self.nodes for crash in node.crashes]
         if kills := sum(cgroup.oom_kills() for cgroup in self.cgroups):
             failures.append(f"the kernel killed {kills} of the brokers for lack of memory")
         if peak_mib > self.memory_mib_max:
