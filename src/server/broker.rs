@@ -99,6 +99,7 @@ mod transactions;
 mod upgrade_epochs;
 mod world;
 
+use std::pin::Pin;
 use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -117,7 +118,7 @@ use milena_api::throttling::ConnectionRateLimiter;
 use milena_config::ServerConfig;
 use milena_metadata::Image;
 use milena_net::listener::Listener;
-use milena_net::{LocalBoxFuture, Network, Shutdown};
+use milena_net::{Network, Shutdown};
 use milena_quorum::metadata::{MetadataActor, TakeDeletedTopics};
 
 pub use crate::embedding::{
@@ -239,7 +240,7 @@ impl Broker {
         world: World,
         config: ServerConfig,
         environment: Environment,
-    ) -> LocalBoxFuture<'static, Result<Started, StartError>> {
+    ) -> Pin<Box<dyn Future<Output = Result<Started, StartError>> + Send>> {
         Box::pin(Broker::start_components(world, config, environment))
     }
 

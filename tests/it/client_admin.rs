@@ -35,6 +35,18 @@ async fn topics_are_listed_with_and_without_a_socket() {
 }
 
 #[tokio::test]
+async fn an_operation_that_is_never_awaited_changes_nothing() {
+    let broker = Broker::builder().in_memory().spawn().await.unwrap();
+    let admin = broker.client(&[]).unwrap().admin().unwrap();
+    let create = || admin.create_topics(vec![NewTopic::new("letters")], false);
+    let unused: Box<dyn Send + Sync> = Box::new(create());
+    let created = create().await.unwrap();
+    assert!(created["letters"].is_ok(), "{created:?}");
+    drop(unused);
+    broker.stop().await.unwrap();
+}
+
+#[tokio::test]
 async fn an_unreachable_broker_is_reported_within_the_api_timeout() {
     let free = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = free.local_addr().expect("bound").to_string();

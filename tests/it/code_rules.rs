@@ -68,6 +68,17 @@ fn state_machines_use_no_files_sockets_or_threads() {
 }
 
 #[test]
+fn tasks_are_boxed_so_that_they_share_their_machine_code() {
+    let faults: Vec<String> = product_lines("src")
+        .into_iter()
+        .filter(|(place, _)| !place.contains("test") && !place.contains("simulation"))
+        .filter(|(_, code)| code.contains("actix_rt::spawn(") || code.contains("actix::spawn("))
+        .map(|(place, _)| format!("{place}: use milena_net::spawn"))
+        .collect();
+    assert!(faults.is_empty(), "\n{}", faults.join("\n"));
+}
+
+#[test]
 fn files_are_short_and_start_with_a_module_comment() {
     let mut faults = Vec::new();
     for path in rust_files(Path::new("src")) {

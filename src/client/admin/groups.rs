@@ -171,6 +171,10 @@ impl Admin {
     /// # Errors
     /// The call fails if the coordinator is unreachable or rejects the request. A member fails if
     /// it is not in the group.
+    #[expect(
+        clippy::type_complexity,
+        reason = "an alias would hide the result in the documentation"
+    )]
     pub fn remove_members_from_consumer_group(
         &self,
         group_id: &str,
