@@ -129,14 +129,8 @@ ending.set()
 writer.join(120)
 
 
-def committed_offset() -> int | None:
-    """Return None if the client has yet to learn that the coordinator has moved."""
-    try:
-        return int(group.committed([TopicPartition("events", 0)], 30)[0].offset)
-    except KafkaException as error:
-        if error.args[0].name() != "NOT_COORDINATOR":
-            raise
-        return None
+def committed_offset() -> int:
+    return int(harness.retry_read(lambda: group.committed([TopicPartition("events", 0)], 30))[0].offset)
 
 
 stored: set[tuple[int, int]] = set()
