@@ -56,6 +56,8 @@ jobs:
       - name: Allow user namespaces, in which the tests mount small disks
         run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
       - run: .ci/run
+      - run: .ci/full clients overload-short
+        if: github.event_name != 'pull_request'
 
   minimum-rust:
     runs-on: ubuntu-24.04
