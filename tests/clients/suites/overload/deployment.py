@@ -89,10 +89,13 @@ class Deployment:
     def client_config(self, settings: Mapping[str, object] | None = None) -> dict[str, Any]:
         return {"bootstrap.servers": self.bootstrap, "log_level": 0, **(settings or {})}
 
+    def has_unexpected_exit(self) -> bool:
+        return any(node.should_run and node.has_exited() for node in self.nodes)
+
     def wait(self, what: str, condition: Callable[[], object], seconds: int = DEADLINE_SECONDS) -> None:
         """Wait for a condition. It fails at once if a broker exits. After the start, a timeout may be a deadlock or a lost record."""
         def holds() -> object:
-            true(not any(node.should_run and node.has_exited() for node in self.nodes), f"a broker exited before: {what}")
+            true(not self.has_unexpected_exit(), f"a broker exited before: {what}")
             return condition()
         wait_until(what, holds, seconds=seconds, every=0.05, raises=harness.WaitTimeout if self.has_started else harness.RerunnableTimeout)
 

@@ -25,7 +25,7 @@ def read_to_end(cluster: Deployment, topic: str, partitions: int) -> Iterator[Me
     while pending:
         message = consumer.poll(0.5)
         if message is None:
-            is_waiting = not cluster.exits() and time.monotonic() - last_message < DEADLINE_SECONDS
+            is_waiting = not cluster.has_unexpected_exit() and time.monotonic() - last_message < DEADLINE_SECONDS
             true(is_waiting, f"no further record from the partitions {pending} of {topic}")
             continue
         last_message = time.monotonic()
