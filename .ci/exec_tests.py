@@ -70,11 +70,10 @@ def test_the_command_sees_only_the_checkouts_files_and_the_build_results() -> No
     assert run(second, "test -x b; git ls-files a") == "a/c\n"
 
 
-def test_only_a_command_on_other_files_waits() -> None:
+def test_a_second_command_waits_for_the_first() -> None:
     root = checkout("first", {"a": "old"})
     running = start(root, "echo started; read line; cat a")
     assert next_line(running) == "started\n"
-    assert run(root, "cat a") == "old"
     (root / "a").write_text("new")
     waiting = start(root, "cat a")
     assert "waiting" in next_line(waiting)

@@ -11,6 +11,11 @@ if [[ -d target ]] && (($(df --output=avail --block-size=1G target | tail -n 1) 
     rm -rf target
 fi
 
+# The suites must test this tree's binary.
+unset MILENA_BIN MILENA_BIN_BEFORE
+# With a trap, bash waits for the running step, which still uses the build directory.
+trap 'exit 143' TERM
+
 scratch=$(mktemp -d)
 trap 'printf "\n== times\n"; cat "$scratch/times"; echo "total: $SECONDS s"; rm -rf "$scratch"' EXIT
 touch "$scratch/times"
