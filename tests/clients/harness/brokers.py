@@ -89,7 +89,8 @@ class Broker(Process):
     def stop(self, number: signal.Signals = signal.SIGTERM, seconds: float | None = None) -> float:
         was_running = not self.has_exited()
         milliseconds = super().stop(number, seconds)
-        self.record_end(is_expected=was_running and (self.child.returncode >= 0 or self.child.returncode == -number))
+        # The JVM exits with 128 plus the signal.
+        self.record_end(is_expected=was_running and self.child.returncode in (0, -number, 128 + number))
         return milliseconds
 
     def kill(self) -> None:
