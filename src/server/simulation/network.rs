@@ -150,7 +150,8 @@ impl SimulatedNetwork {
         self.0.healed.notify_waiters();
     }
 
-    /// Resets every connection between two hosts. Both ends see the reset immediately.
+    /// Resets every connection between two hosts. Both ends see the reset immediately. Attempts to
+    /// connect that are in progress fail too.
     pub fn reset(&self, a: &str, b: &str) {
         let mut state = self.lock();
         let a = state.host(a);
@@ -225,8 +226,12 @@ impl SimulatedHost {
             let to = state.destination(from, host)?;
             (to, SocketAddr::new(state.address(to), port))
         };
+        let resets = network.lock().resets((from, to));
         loop {
             network.travel(from, to).await;
+            if network.lock().resets((from, to)) != resets {
+                return Err(io::ErrorKind::ConnectionReset.into());
+            }
             let Some(port) = network.lock().port(address) else {
                 network.travel(to, from).await;
                 return Err(io::ErrorKind::ConnectionRefused.into());

@@ -47,6 +47,8 @@ pub(super) struct State {
     ports: BTreeMap<SocketAddr, Port>,
     delay: RangeInclusive<Duration>,
     links: BTreeMap<LinkId, Link>,
+    /// How often the connections of each link have been reset.
+    resets: BTreeMap<LinkId, u64>,
     flows: BTreeMap<FlowId, Flow>,
     next_flow: FlowId,
     pub(super) deliveries: Deliveries,
@@ -65,6 +67,7 @@ impl State {
             ports: BTreeMap::new(),
             delay: Duration::from_millis(1)..=Duration::from_millis(5),
             links: BTreeMap::new(),
+            resets: BTreeMap::new(),
             flows: BTreeMap::new(),
             next_flow: 0,
             deliveries: Deliveries::default(),
@@ -339,7 +342,11 @@ impl State {
     /// normal packet.
     pub(super) fn reset(&mut self, host: HostId, other: Option<HostId>, now: Instant) {
         self.record_event(now, ("reset", host, other));
-        if other.is_none() {
+        if let Some(other) = other {
+            for link in [(host, other), (other, host)] {
+                *self.resets.entry(link).or_default() += 1;
+            }
+        } else {
             let address = self.address(host);
             self.ports.retain(|port, _| port.ip() != address);
         }
@@ -354,6 +361,11 @@ impl State {
                 _ => {}
             }
         }
+    }
+
+    /// Returns how often the connections of a link have been reset.
+    pub(super) fn resets(&self, link: LinkId) -> u64 {
+        self.resets.get(&link).copied().unwrap_or(0)
     }
 
     /// Discards the unread packets of `flow` and delivers a reset immediately.

@@ -249,6 +249,17 @@ async fn a_connection_made_through_a_stale_name_stays_with_the_wrong_host() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_reset_fails_an_attempt_to_connect() {
+    let network = SimulatedNetwork::new(9);
+    let client = network.host("a");
+    let _port = listen(&network.host("b"));
+    let reset = async { network.reset("a", "b") };
+    let (opened, ()) = tokio::join!(biased; client.open("b", PORT), reset);
+    assert!(opened.is_err());
+    assert!(client.open("b", PORT).await.is_ok());
+}
+
 /// Runs an echo exchange over a failing link. Returns the fingerprint and the elapsed time.
 async fn conversation(seed: u64) -> (u64, Duration) {
     let begun = Instant::now();

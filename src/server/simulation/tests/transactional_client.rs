@@ -79,6 +79,11 @@ impl RetryingClient {
                     return response;
                 }
             }
+            log::debug!(
+                "retrying API key {} after broker {}; last error: {last:?}",
+                <R as Request>::API_KEY.value(),
+                current + 1
+            );
             self.current.set((current + 1) % self.brokers.len());
             let pause = 20 + self.simulation.below(u64::from(tries.min(10)) * 100);
             self.simulation.pass(Duration::from_millis(pause)).await;
