@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 
 use super::session::{self, Done, Failure, Session, SessionArguments};
 use milena_client::ClientError;
-use milena_wire::model::health::{ClusterHealth, Problem, kind};
+use milena_wire::model::health::{ClusterHealth, Kind, Problem};
 use milena_wire::model::{BrokerId, ErrorCode};
 
 /// The delay between two checks while waiting.
@@ -26,7 +26,7 @@ pub(super) struct HealthArguments {
     #[arg(long, value_name = "SECONDS", default_value_t = 0)]
     wait: u32,
     /// Comma-separated kinds of problems that do not fail the check
-    #[arg(long, value_name = "KINDS", value_delimiter = ',', value_parser = PossibleValuesParser::new(kind::IGNORABLE))]
+    #[arg(long, value_name = "KINDS", value_delimiter = ',', value_parser = PossibleValuesParser::new(Kind::ignorable_names()))]
     ignore: Vec<String>,
     #[command(flatten)]
     session: SessionArguments,

@@ -12,20 +12,20 @@ use crate::host::{Impairment, TopicSummary};
 use crate::params::link;
 use crate::widgets::{self, Tone, badge};
 use milena_wire::CollectTree as _;
-use milena_wire::model::health::{Problem, Severity, kind};
+use milena_wire::model::health::{Kind, Problem, Severity};
 use milena_wire::model::{BrokerId, is_internal, shown};
 
 const EXAMPLES_MAX: usize = 5;
 const SENTENCE_CHARS_MAX: usize = 2_000;
 /// The kinds of problems that take a broker's replicas out of sync. On one broker, each can cause
 /// the later ones.
-const FAILURES: [&str; 6] = [
-    kind::DISK_FAILED,
-    kind::DISK_STALLED,
-    kind::DISK_FULL,
-    kind::BROKER_UNRESPONSIVE,
-    kind::BROKER_FENCED,
-    kind::BROKER_NOT_READY,
+const FAILURES: [Kind; 6] = [
+    Kind::DiskFailed,
+    Kind::DiskStalled,
+    Kind::DiskFull,
+    Kind::BrokerUnresponsive,
+    Kind::BrokerFenced,
+    Kind::BrokerNotReady,
 ];
 
 pub(crate) fn tone(severity: Severity) -> Tone {
@@ -189,18 +189,19 @@ pub(crate) fn group(
     let mut by_broker: BTreeMap<BrokerId, Cause> = BTreeMap::new();
     let mut others: Vec<Cause> = Vec::new();
     let mut problems = Vec::from_iter(problems);
-    problems.sort_by_key(|it| FAILURES.iter().take_while(|kind| **kind != it.kind).count());
+    problems.sort_by_key(|it| FAILURES.iter().take_while(|kind| !it.is(**kind)).count());
     for problem in problems {
         let finding = Finding::of_problem(problem);
-        let is_failure = FAILURES.contains(&&*problem.kind);
+        let is_failure = FAILURES.iter().any(|kind| problem.is(*kind));
         if let Some(cause) = problem.node.and_then(|node| by_broker.get_mut(&node))
-            && (is_failure || problem.kind == kind::QUORUM)
+            && (is_failure || problem.is(Kind::Quorum))
         {
             cause.consequences.push(finding);
         } else if let Some(node) = problem.node.filter(|_| is_failure) {
             by_broker.insert(node, finding.into());
-        } else if ![kind::OFFLINE, kind::UNDER_MIN_ISR, kind::UNDER_REPLICATED]
-            .contains(&&*problem.kind)
+        } else if ![Kind::Offline, Kind::UnderMinIsr, Kind::UnderReplicated]
+            .iter()
+            .any(|kind| problem.is(*kind))
         {
             others.push(finding.into());
         }
@@ -279,15 +280,9 @@ mod tests {
     use super::*;
     use crate::host::ImpairedPartition;
 
-    fn problem(node: i32, kind: &str) -> Problem {
-        Problem {
-            kind: kind.to_owned(),
-            severity: Severity::Warning,
-            message: format!("{kind} {node}"),
-            partitions: Vec::new(),
-            advice: String::new(),
-            node: Some(BrokerId(node)),
-        }
+    fn problem(node: i32, kind: Kind) -> Problem {
+        let message = format!("{} {node}", kind.name());
+        Problem::new(Severity::Warning, kind, message, "").on(BrokerId(node))
     }
 
     fn topic(name: &str, impairment: Impairment, missing: &[i32]) -> TopicSummary {
@@ -306,11 +301,11 @@ mod tests {
     #[test]
     fn a_failed_broker_explains_its_own_consequences_and_no_others() {
         let problems = [
-            problem(3, kind::QUORUM),
-            problem(3, kind::BROKER_FENCED),
-            problem(3, kind::DISK_STALLED),
-            problem(3, kind::DISK_NEARLY_FULL),
-            problem(1, kind::QUORUM),
+            problem(3, Kind::Quorum),
+            problem(3, Kind::BrokerFenced),
+            problem(3, Kind::DiskStalled),
+            problem(3, Kind::DiskNearlyFull),
+            problem(1, Kind::Quorum),
         ];
         let topics = [
             topic("a", Impairment::UnderReplicated, &[3]),

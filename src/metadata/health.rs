@@ -21,7 +21,7 @@ pub use self::status::{
 use super::config_layers::ConfigTables;
 use super::image::Image;
 use milena_wire::model::BrokerId;
-use milena_wire::model::health::{ClusterHealth, NodeHealth, Problem, Severity, kind};
+use milena_wire::model::health::{ClusterHealth, Kind, NodeHealth, Problem, Severity};
 
 /// The inputs of a health check.
 pub struct Facts<'a> {
@@ -67,9 +67,9 @@ pub fn assess(facts: &Facts<'_>) -> ClusterHealth {
     let counts = PartitionCounts::of(facts);
     let stale = facts.quorum.staleness(facts.image).map(|staleness| {
         let message = staleness.describe(facts.node);
-        problem(
+        Problem::new(
             Severity::Critical,
-            kind::STALE_VIEW,
+            Kind::StaleView,
             message,
             staleness.advice(),
         )
@@ -120,16 +120,5 @@ pub fn assess(facts: &Facts<'_>) -> ClusterHealth {
             .max(),
         nodes: ids.into_iter().map(node).collect(),
         problems,
-    }
-}
-
-fn problem(severity: Severity, kind: &str, message: String, advice: &str) -> Problem {
-    Problem {
-        kind: kind.to_owned(),
-        severity,
-        message,
-        partitions: Vec::new(),
-        advice: advice.to_owned(),
-        node: None,
     }
 }

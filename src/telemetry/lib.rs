@@ -1,4 +1,4 @@
-//! Metrics, the binary's logger and runtime log levels.
+//! Metrics, the table of problems, the binary's logger and runtime log levels.
 //!
 //! Metrics and levels are passed to components as values; only `cli` installs a logger. Nothing
 //! here affects how records or requests are handled.
@@ -13,6 +13,8 @@ pub mod log_setup;
 pub mod memory_metrics;
 pub mod metrics;
 pub mod outcome_metrics;
+#[doc(hidden)]
+pub mod problems;
 pub mod process_metrics;
 pub mod quota_metrics;
 pub mod record_metrics;

@@ -15,6 +15,7 @@ use super::cleaner_metrics::CleanerMetrics;
 use super::connection_metrics::{ConnectionMetrics, ReasonLabel};
 use super::memory_metrics::MemoryMetrics;
 use super::outcome_metrics::OutcomeMetrics;
+use super::problems::Problems;
 use super::quota_metrics::QuotaMetrics;
 use super::record_metrics::RecordMetrics;
 use super::replication_metrics::ReplicationMetrics;
@@ -78,6 +79,9 @@ pub struct Metrics {
     /// The memory pools.
     #[doc(hidden)]
     pub memory: MemoryMetrics,
+    /// The problems that the node's components have raised.
+    #[doc(hidden)]
+    pub problems: Problems,
 }
 
 impl Default for Metrics {
@@ -107,6 +111,7 @@ impl Default for Metrics {
             replication: ReplicationMetrics::default(),
             tier: TierMetrics::default(),
             memory: MemoryMetrics::default(),
+            problems: Problems::default(),
         }
     }
 }

@@ -17,7 +17,7 @@ use crate::widgets::{self, Tone, badge, stat};
 use crate::{chart, format};
 use milena_client::lag::{Lag, Verdict};
 use milena_security::acl::{AclOperation, ResourceType};
-use milena_wire::model::health::{Problem, Severity, kind};
+use milena_wire::model::health::{Kind, Problem, Severity};
 use milena_wire::model::{TopicPartition, is_internal, shown};
 
 const PROBLEMS_SHOWN: usize = 8;
@@ -112,18 +112,13 @@ fn broker_problems(cx: &Context, cluster: &Cluster) -> Vec<Problem> {
         .iter()
         .filter_map(|node| {
             let (tone, _, reason) = cluster.status(cx, node);
-            (tone != Tone::Good).then(|| Problem {
-                kind: kind::BROKER_NOT_READY.to_owned(),
-                severity: if tone == Tone::Bad {
-                    Severity::Critical
-                } else {
-                    Severity::Warning
-                },
-                message: format!("broker {} {reason}", node.id),
-                partitions: Vec::new(),
-                advice: String::new(),
-                node: Some(node.id),
-            })
+            let severity = match tone {
+                Tone::Good => return None,
+                Tone::Bad => Severity::Critical,
+                Tone::Warn | Tone::Plain => Severity::Warning,
+            };
+            let message = format!("broker {} {reason}", node.id);
+            Some(Problem::new(severity, Kind::BrokerNotReady, message, "").on(node.id))
         })
         .collect()
 }

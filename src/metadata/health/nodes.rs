@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use super::Facts;
 use super::status::{BrokerStatus, DirectoryState, DirectoryStatus};
-use super::{Facts, problem};
 use crate::image::BrokerImage;
 use crate::internal_topics::{SCHEMAS, is_owned_by_registry};
-use milena_wire::model::health::{Problem, Severity, kind};
+use milena_wire::model::health::{Kind, Problem, Severity};
 use milena_wire::model::{BrokerId, shown};
 
 /// The usage from which a disk is reported as nearly full.
@@ -33,11 +33,12 @@ pub(super) fn problems(facts: &Facts<'_>) -> Vec<Problem> {
             problems.push(node_problem(
                 broker.id,
                 Severity::Notice,
-                kind::MAINTENANCE,
+                Kind::Maintenance,
                 message,
                 &advice,
             ));
         }
+        problems.extend(status.iter().flat_map(|it| &it.problems).cloned());
         let directories = status.iter().flat_map(|status| &status.directories);
         for directory in directories {
             problems.extend(directory_problem(broker.id, directory));
@@ -50,7 +51,7 @@ pub(super) fn problems(facts: &Facts<'_>) -> Vec<Problem> {
         problems.extend(voters.filter(|id| !is_voter_online(facts, **id)).map(|id| {
             let message = format!("voter {id} does not keep up with the metadata quorum");
             let advice = "start the node, or check its metadata disk and its controller listener";
-            node_problem(*id, Severity::Warning, kind::QUORUM, message, advice)
+            node_problem(*id, Severity::Warning, Kind::Quorum, message, advice)
         }));
     }
     problems
@@ -59,13 +60,13 @@ pub(super) fn problems(facts: &Facts<'_>) -> Vec<Problem> {
 fn node_problem(
     node: BrokerId,
     severity: Severity,
-    kind: &str,
+    kind: Kind,
     message: String,
     advice: &str,
 ) -> Problem {
     Problem {
         node: Some(node),
-        ..problem(severity, kind, message, advice)
+        ..Problem::new(severity, kind, message, advice)
     }
 }
 
@@ -74,25 +75,25 @@ fn broker_problem(broker: &BrokerImage, status: Option<&BrokerStatus>) -> Option
     let (severity, kind, message, advice) = match status.map(|status| &status.problem) {
         None if broker.fenced => (
             Severity::Warning,
-            kind::BROKER_FENCED,
+            Kind::BrokerFenced,
             format!("broker {id} is fenced and does not respond"),
             "start the broker, or decommission it if it will not return",
         ),
         None => (
             Severity::Critical,
-            kind::BROKER_UNRESPONSIVE,
+            Kind::BrokerUnresponsive,
             format!("broker {id} does not respond"),
             "check that the broker runs, that its disks respond, and that the other brokers can reach its inter-broker listener",
         ),
         Some(_) if broker.fenced => (
             Severity::Warning,
-            kind::BROKER_FENCED,
+            Kind::BrokerFenced,
             format!("broker {id} is running but fenced"),
             "unless the broker is starting or stopping, check why its heartbeats do not reach the controller",
         ),
         Some(Some(reason)) => (
             Severity::Warning,
-            kind::BROKER_NOT_READY,
+            Kind::BrokerNotReady,
             format!("broker {id} is not ready: {}", shown(reason).up_to(500)),
             "see the broker's log",
         ),
@@ -127,7 +128,7 @@ fn registry_problem(facts: &Facts<'_>, id: BrokerId) -> Option<Problem> {
     Some(node_problem(
         id,
         severity,
-        kind::SCHEMA_REGISTRY,
+        Kind::SchemaRegistry,
         message,
         advice,
     ))
@@ -137,19 +138,19 @@ fn directory_problem(broker: BrokerId, directory: &DirectoryStatus) -> Option<Pr
     let (severity, kind, state, advice) = match directory.state {
         DirectoryState::Failed => (
             Severity::Critical,
-            kind::DISK_FAILED,
+            Kind::DiskFailed,
             "has failed".to_owned(),
             "repair or replace the disk, and restart the broker",
         ),
         DirectoryState::Stalled => (
             Severity::Critical,
-            kind::DISK_STALLED,
+            Kind::DiskStalled,
             "hangs".to_owned(),
             "check the device and its mount; the broker resumes when the write completes",
         ),
         DirectoryState::Full => (
             Severity::Critical,
-            kind::DISK_FULL,
+            Kind::DiskFull,
             "is full and rejects writes".to_owned(),
             "free space or enlarge the disk; if it has space, the broker's log names the limit that was reached",
         ),
@@ -158,7 +159,7 @@ fn directory_problem(broker: BrokerId, directory: &DirectoryStatus) -> Option<Pr
             let percent = percent.filter(|percent| *percent >= NEARLY_FULL_PERCENT)?;
             (
                 Severity::Warning,
-                kind::DISK_NEARLY_FULL,
+                Kind::DiskNearlyFull,
                 format!("is on a disk that is {percent}% full"),
                 "enlarge the disk, shorten the retention, move replicas, or remove the directories that `milena log-dirs --list-strays` shows",
             )
@@ -181,7 +182,7 @@ fn truncation_problem(broker: BrokerId, directory: &DirectoryStatus) -> Option<P
         node_problem(
             broker,
             Severity::Warning,
-            kind::RECORDS_TRUNCATED,
+            Kind::RecordsTruncated,
             message,
             advice,
         )
@@ -216,9 +217,9 @@ pub(super) fn quorum_blocker(facts: &Facts<'_>, node: BrokerId) -> Option<Proble
     );
     let (kind, advice) = if remaining + 1 == total {
         let advice = "add voters until there are three, or accept the interruption with `--ignore no-redundancy`";
-        (kind::NO_REDUNDANCY, advice)
+        (Kind::NoRedundancy, advice)
     } else {
-        (kind::QUORUM, "wait until the other voters are online")
+        (Kind::Quorum, "wait until the other voters are online")
     };
-    Some(problem(Severity::Critical, kind, message, advice))
+    Some(Problem::new(Severity::Critical, kind, message, advice))
 }

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use super::{Facts, problem};
+use super::Facts;
 use crate::image::PartitionImage;
 use milena_wire::model::BrokerId;
-use milena_wire::model::health::{Problem, Severity, kind};
+use milena_wire::model::health::{Kind, Problem, Severity};
 
 /// The number of partitions that a problem names.
 const EXAMPLES_MAX: usize = 5;
@@ -35,7 +35,7 @@ impl Affected {
     fn problem(
         &self,
         severity: Severity,
-        kind: &str,
+        kind: Kind,
         condition: &str,
         advice: &str,
     ) -> Option<Problem> {
@@ -46,7 +46,7 @@ impl Affected {
         };
         Some(Problem {
             partitions: self.examples.clone(),
-            ..problem(severity, kind, message, advice)
+            ..Problem::new(severity, kind, message, advice)
         })
     }
 }
@@ -68,19 +68,19 @@ impl BrokerReplicas {
         [
             (
                 &self.would_be_offline,
-                kind::OFFLINE,
+                Kind::Offline,
                 "would have no leader",
                 WAIT,
             ),
             (
                 &self.would_be_under_min_isr,
-                kind::UNDER_MIN_ISR,
+                Kind::UnderMinIsr,
                 "would have fewer than min.insync.replicas in sync, and reject writes with acks=all",
                 WAIT,
             ),
             (
                 &self.without_redundancy,
-                kind::NO_REDUNDANCY,
+                Kind::NoRedundancy,
                 "would be unavailable for writes with acks=all, because the replication factor does not exceed min.insync.replicas",
                 "raise the replication factor with `milena replicate`, or accept the interruption with `--ignore no-redundancy`",
             ),
@@ -197,22 +197,22 @@ impl PartitionCounts {
         };
         [
             self.offline
-                .problem(Severity::Critical, kind::OFFLINE, offline, EXPLAIN),
+                .problem(Severity::Critical, Kind::Offline, offline, EXPLAIN),
             self.under_min_isr.problem(
                 Severity::Critical,
-                kind::UNDER_MIN_ISR,
+                Kind::UnderMinIsr,
                 "with fewer than min.insync.replicas in sync; writes with acks=all are rejected",
                 EXPLAIN,
             ),
             self.under_replicated.problem(
                 Severity::Warning,
-                kind::UNDER_REPLICATED,
+                Kind::UnderReplicated,
                 "with a replica outside the ISR",
                 EXPLAIN,
             ),
             self.reassigning.problem(
                 Severity::Notice,
-                kind::REASSIGNMENT,
+                Kind::Reassignment,
                 "with a reassignment in progress",
                 "`milena reassign --list` shows the moves",
             ),

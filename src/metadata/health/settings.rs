@@ -1,11 +1,11 @@
 //! The part of a health check that finds internal topics with weaker settings than a new cluster
 //! would give them, and restored topics that lack replicas.
 
-use super::{Facts, problem};
+use super::Facts;
 use crate::controller::{PENDING_FACTOR, pending_factors};
 use crate::image::Image;
 use crate::internal_topics;
-use milena_wire::model::health::{Problem, Severity, kind};
+use milena_wire::model::health::{Kind, Problem, Severity};
 use milena_wire::model::operations::Goal;
 
 pub(super) fn problems(facts: &Facts<'_>) -> Vec<Problem> {
@@ -16,9 +16,9 @@ pub(super) fn problems(facts: &Facts<'_>) -> Vec<Problem> {
             internal_topics::names(facts.image).filter_map(|name| weakness(facts, name)),
         ),
     };
-    let problems = weaknesses
-        .into_iter()
-        .map(|(message, advice)| problem(Severity::Warning, kind::WEAK_SETTINGS, message, &advice));
+    let problems = weaknesses.into_iter().map(|(message, advice)| {
+        Problem::new(Severity::Warning, Kind::WeakSettings, message, &advice)
+    });
     problems.collect()
 }
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::image::Image;
+use milena_wire::model::health::Problem;
 use milena_wire::model::{BrokerId, Offset};
 
 /// The state of the metadata quorum according to its leader.
@@ -91,6 +92,8 @@ pub struct BrokerStatus {
     /// limited.
     #[serde(rename = "unopened")]
     pub offline_logs: BTreeMap<String, Vec<i32>>,
+    /// Its table of problems.
+    pub problems: Vec<Problem>,
 }
 
 impl BrokerStatus {

@@ -75,9 +75,7 @@ impl Cluster {
                 directory: "/data".to_owned(),
                 log_end_offset: Offset(900),
             }),
-            silent_followers: Vec::new(),
-            registry: None,
-            offline_logs: BTreeMap::new(),
+            ..BrokerStatus::default()
         };
         self.brokers.insert(id, status);
         self.set_voter(id.0, 0, 0);
@@ -181,7 +179,7 @@ fn partition_problems_are_counted_and_ordered_by_severity() {
 fn a_broker_that_has_failed_counts_before_it_is_fenced() {
     let mut cluster = Cluster::new(&[(ALL, ALL)]);
     cluster.brokers.remove(&BrokerId(3));
-    assert_eq!(cluster.problems(), [kind::BROKER_UNRESPONSIVE]);
+    assert_eq!(cluster.problems(), [Kind::BrokerUnresponsive.name()]);
     let blocked = "quorum under-min-isr";
     assert_eq!(cluster.blockers(), [blocked, blocked, ""]);
 }
@@ -200,7 +198,7 @@ fn a_silent_or_lagging_voter_blocks_the_other_voters() {
     for (silent_ms, lag) in [(1_000, 0), (0, 1_001)] {
         let mut cluster = Cluster::new(&[]);
         cluster.set_voter(3, silent_ms, lag);
-        assert_eq!(cluster.problems(), [kind::QUORUM]);
+        assert_eq!(cluster.problems(), [Kind::Quorum.name()]);
         assert_eq!(cluster.blockers(), ["quorum", "quorum", ""]);
         // Two of four voters are not a majority either, but three of five are.
         cluster.set_voter(4, 0, 0);
@@ -215,7 +213,7 @@ fn missing_redundancy_blocks_a_stop_unless_it_is_ignored() {
     let mut cluster = Cluster::new(&[(&[1], &[1]), (&[2, 3], &[2])]);
     assert_eq!(cluster.blockers(), ["no-redundancy", "offline", ""]);
     let mut health = cluster.health();
-    health.ignore(&[kind::NO_REDUNDANCY.to_owned()]);
+    health.ignore(&[Kind::NoRedundancy.name().to_owned()]);
     let safe: Vec<bool> = health
         .nodes
         .iter()
@@ -237,7 +235,7 @@ fn a_replica_that_is_being_added_is_only_a_notice() {
             adding: ids(&[3]),
             removing: Vec::new(),
         });
-    assert_eq!(cluster.problems(), [kind::REASSIGNMENT]);
+    assert_eq!(cluster.problems(), [Kind::Reassignment.name()]);
     assert!(cluster.health().is_healthy());
 }
 
@@ -248,7 +246,7 @@ fn maintenance_mode_is_only_a_notice() {
         id: BrokerId(2),
         mode: crate::records::BrokerMode::Maintenance,
     });
-    assert_eq!(cluster.problems(), [kind::MAINTENANCE]);
+    assert_eq!(cluster.problems(), [Kind::Maintenance.name()]);
     assert!(cluster.health().is_healthy());
 }
 
@@ -256,12 +254,12 @@ fn maintenance_mode_is_only_a_notice() {
 fn a_stale_view_is_never_healthy_or_safe() {
     let mut cluster = Cluster::new(&[(ALL, ALL)]);
     cluster.quorum.committed = 1;
-    assert_eq!(cluster.problems(), [kind::STALE_VIEW]);
+    assert_eq!(cluster.problems(), [Kind::StaleView.name()]);
     cluster.image.version = 1;
     assert!(cluster.health().is_healthy());
     cluster.quorum.leader = None;
     let mut health = cluster.health();
-    health.ignore(&kind::IGNORABLE.map(str::to_owned));
+    health.ignore(&Vec::from_iter(Kind::ignorable_names().map(str::to_owned)));
     assert!(health.is_stale && !health.is_healthy());
     assert!(!health.nodes.iter().any(NodeHealth::is_safe_to_stop));
 }
@@ -271,10 +269,14 @@ fn each_state_of_a_directory_is_reported() {
     let mut cluster = Cluster::new(&[]);
     for (state, free_bytes, expected) in [
         (DirectoryState::Online, 11, None),
-        (DirectoryState::Online, 10, Some(kind::DISK_NEARLY_FULL)),
-        (DirectoryState::Full, 0, Some(kind::DISK_FULL)),
-        (DirectoryState::Stalled, 50, Some(kind::DISK_STALLED)),
-        (DirectoryState::Failed, 50, Some(kind::DISK_FAILED)),
+        (
+            DirectoryState::Online,
+            10,
+            Some(Kind::DiskNearlyFull.name()),
+        ),
+        (DirectoryState::Full, 0, Some(Kind::DiskFull.name())),
+        (DirectoryState::Stalled, 50, Some(Kind::DiskStalled.name())),
+        (DirectoryState::Failed, 50, Some(Kind::DiskFailed.name())),
     ] {
         let directory = &mut cluster.status(2).directories[0];
         directory.state = state;

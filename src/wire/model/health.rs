@@ -3,12 +3,16 @@
 //! They travel as JSON, so that a release can add fields. The broker builds the messages, so a
 //! client can also show problems of a kind that it does not know.
 
-use std::fmt;
+mod kind;
+mod problem;
 
 use std::collections::BTreeMap;
+use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::kind::Kind;
+pub use self::problem::{Problem, Severity};
 use super::{BrokerId, Timestamp};
 
 /// A request for the status of a broker or of its cluster.
@@ -30,74 +34,6 @@ pub enum StatusRequest {
 
 /// The version of each broker and controller, or `None` for one that has not responded.
 pub type NodeVersions = BTreeMap<BrokerId, Option<String>>;
-
-/// The values of [`Problem::kind`]. Scripts depend on them.
-pub mod kind {
-    pub const STALE_VIEW: &str = "stale-view";
-    pub const BROKER_FENCED: &str = "broker-fenced";
-    pub const BROKER_UNRESPONSIVE: &str = "broker-unresponsive";
-    pub const BROKER_NOT_READY: &str = "broker-not-ready";
-    pub const QUORUM: &str = "quorum";
-    pub const OFFLINE: &str = "offline";
-    pub const UNDER_MIN_ISR: &str = "under-min-isr";
-    pub const UNDER_REPLICATED: &str = "under-replicated";
-    pub const DISK_FAILED: &str = "disk-failed";
-    pub const DISK_STALLED: &str = "disk-stalled";
-    pub const DISK_FULL: &str = "disk-full";
-    pub const DISK_NEARLY_FULL: &str = "disk-nearly-full";
-    pub const NO_REDUNDANCY: &str = "no-redundancy";
-    pub const RECORDS_TRUNCATED: &str = "records-truncated";
-    pub const WEAK_SETTINGS: &str = "weak-settings";
-    pub const SCHEMA_REGISTRY: &str = "schema-registry";
-    pub const REASSIGNMENT: &str = "reassignment";
-    pub const MAINTENANCE: &str = "maintenance";
-
-    /// The kinds that a check may ignore. A stale view invalidates every other result.
-    pub const IGNORABLE: [&str; 15] = [
-        BROKER_FENCED,
-        BROKER_UNRESPONSIVE,
-        BROKER_NOT_READY,
-        QUORUM,
-        OFFLINE,
-        UNDER_MIN_ISR,
-        UNDER_REPLICATED,
-        DISK_FAILED,
-        DISK_STALLED,
-        DISK_FULL,
-        DISK_NEARLY_FULL,
-        NO_REDUNDANCY,
-        RECORDS_TRUNCATED,
-        WEAK_SETTINGS,
-        SCHEMA_REGISTRY,
-    ];
-}
-
-/// The impact of a problem, from the highest to the lowest.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Severity {
-    /// Clients are affected, or the state is unknown.
-    Critical,
-    /// Redundancy is reduced, or clients will be affected soon.
-    Warning,
-    /// The cluster is healthy regardless.
-    Notice,
-}
-
-/// One finding of a health check.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Problem {
-    /// One of the constants in [`kind`].
-    pub kind: String,
-    pub severity: Severity,
-    pub message: String,
-    /// The first few affected partitions, as `topic-index`.
-    pub partitions: Vec<String>,
-    pub advice: String,
-    /// The broker or voter that has the problem, if it concerns one.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub node: Option<BrokerId>,
-}
 
 /// The state of one broker or voter.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -218,21 +154,6 @@ impl fmt::Display for NodeHealth {
         writeln!(f, "{role} {} is {not}safe to stop.", self.id)?;
         let mut blockers = self.stop_blockers.iter();
         blockers.try_for_each(|it| write!(f, "\n{it}"))
-    }
-}
-
-impl fmt::Display for Problem {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let severity = match self.severity {
-            Severity::Critical => "critical",
-            Severity::Warning => "warning",
-            Severity::Notice => "notice",
-        };
-        writeln!(f, "{severity} [{}]: {}", self.kind, self.message)?;
-        if !self.partitions.is_empty() {
-            writeln!(f, "  including: {}", self.partitions.join(", "))?;
-        }
-        writeln!(f, "  advice: {}", self.advice)
     }
 }
 

@@ -14,6 +14,13 @@ pub struct Timestamp(pub i64);
 impl Timestamp {
     /// Kafka's "no timestamp".
     pub const NONE: Timestamp = Timestamp(-1);
+
+    /// Formats the time for a message, as in `2027-01-02 19:42:03 UTC`.
+    #[doc(hidden)]
+    pub fn to_utc_text(self) -> String {
+        let time = chrono::DateTime::from_timestamp(self.0.div_euclid(1000), 0);
+        time.map_or_else(|| format!("timestamp {}", self.0), |time| time.to_string())
+    }
 }
 
 /// Monotonic time in milliseconds since this broker started. Used for deadlines.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use milena::broker::EmbeddedCluster;
 use milena::client::{Admin, Client};
-use milena::model::health::kind;
+use milena::model::health::Kind;
 use milena::model::{Explained, Explanation};
 
 use super::*;
@@ -105,7 +105,10 @@ async fn a_follower_with_a_full_disk_is_not_reported_as_lagging() {
     assert!(state.present.contains(&full), "{state:?}");
     assert!(state.advice.is_some_and(|it| it.starts_with("free space")));
     let kinds = problem_kinds(&admin).await;
-    assert!(kinds.iter().any(|it| it == kind::DISK_FULL), "{kinds:?}");
+    assert!(
+        kinds.iter().any(|it| it == Kind::DiskFull.name()),
+        "{kinds:?}"
+    );
 
     cluster.machine(follower).a.limit_space(None);
     let state = explanation_with(&admin, "all replicas are in sync").await;
@@ -129,7 +132,7 @@ async fn a_leader_whose_disk_hangs_is_reported_by_the_other_brokers() {
     cluster.machine(leader).disk.go_on("/a");
     assert_eq!(written, None);
     assert!(state.present.contains(&silent), "{state:?}");
-    let failed = [kind::BROKER_UNRESPONSIVE, kind::BROKER_FENCED];
+    let failed = [Kind::BrokerUnresponsive.name(), Kind::BrokerFenced.name()];
     assert!(kinds.iter().any(|it| failed.contains(&&**it)), "{kinds:?}");
     cluster.brokers.stop().await.expect("stop the cluster");
 }

@@ -208,6 +208,10 @@ impl Reporter {
             registry: view.registry.as_ref().map(|it| it.status()),
             version: Some(release::description().to_owned()),
             offline_logs: self.offline_logs(view),
+            problems: self
+                .metrics
+                .problems
+                .current(view.broker, view.clock.wall()),
             replica,
         }
     }
