@@ -12,6 +12,7 @@ use super::keys;
 use super::listeners::Listeners;
 use super::memory;
 use super::notice::Notice;
+use super::roles::Roles;
 use super::values::{Place, StaticValues};
 use milena_metadata::config_check::check_log_defaults;
 use milena_settings::key;
@@ -229,7 +230,8 @@ pub(super) fn startup_notices(listeners: &Listeners, values: &StaticValues) -> V
             )));
         }
     }
-    if is_one_node(values, listeners) {
+    // A dedicated controller cannot know how many brokers will join it.
+    if Roles::of(values).broker && is_one_node(values, listeners) {
         notices.extend(factors_above_one_node(values));
     }
     notices
