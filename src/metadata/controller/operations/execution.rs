@@ -26,6 +26,10 @@ const COPIES_MAX: usize = 200;
 /// A broker that is copying this much starts no further move. Moves then finish one after the
 /// other, which frees their sources early and leaves little to discard on a cancellation.
 const COPY_BYTES_MAX: u64 = 1 << 30;
+/// The size of a move is stored again once it has changed by a sixteenth, and by this much.
+const RESIZE_BYTES_MIN: u64 = 64 << 10;
+/// The most sizes that one step stores.
+const RESIZES_MAX: usize = 500;
 /// The interval between attempts to place the remaining replicas of a draining broker.
 const REPLAN_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -115,6 +119,7 @@ impl Planner<'_, '_> {
         mut rebalance: ClusterRebalance,
         without_vote: &[BrokerId],
     ) -> Vec<BrokerId> {
+        self.update_sizes(&mut rebalance);
         self.finish_moves(&mut rebalance);
         self.start_moves(&mut rebalance);
         let operations = &self.image().operations;
@@ -187,6 +192,38 @@ impl Planner<'_, '_> {
             rebalance.moves += 1;
             rebalance.bytes = rebalance.bytes.saturating_add(planned.bytes);
             self.write_move(key, Some(planned));
+        }
+    }
+
+    /// Follows the partitions that have grown or shrunk since the report with which they were planned.
+    fn update_sizes(&mut self, rebalance: &mut ClusterRebalance) {
+        let operations = self.image().operations.clone();
+        let resized = operations
+            .started
+            .iter()
+            .chain(&operations.pending)
+            .filter_map(|(key, planned)| {
+                let leader = partition_of(self.image(), *key)?.leader;
+                let copies = planned.adding().count() as u64;
+                let bytes = self
+                    .loads()
+                    .replica_bytes(leader, *key)?
+                    .saturating_mul(copies);
+                let tolerance = (planned.bytes / 16).max(RESIZE_BYTES_MIN);
+                (bytes.abs_diff(planned.bytes) > tolerance).then_some((*key, planned, bytes))
+            });
+        for (key, planned, bytes) in Vec::from_iter(resized.take(RESIZES_MAX)) {
+            rebalance.bytes = rebalance
+                .bytes
+                .saturating_sub(planned.bytes)
+                .saturating_add(bytes);
+            self.write_move(
+                key,
+                Some(PlannedMove {
+                    bytes,
+                    ..planned.clone()
+                }),
+            );
         }
     }
 

@@ -595,3 +595,17 @@ fn a_pending_factor_is_established_once_enough_brokers_run() {
     cluster.finish_rebalance();
     assert_eq!(cluster.image().topic("t").unwrap().replication_factor(), 3);
 }
+
+#[test]
+fn the_size_of_a_rebalance_follows_its_partitions() {
+    let mut cluster = with_topic(3, 9, 1);
+    cluster.report(GIB, &[20, 20, 20]);
+    cluster.start_goal(factor(3, Some("t"))).unwrap();
+    for (reported, expected) in [(GIB + (1 << 20), GIB), (2 * GIB, 2 * GIB)] {
+        cluster.report(reported, &[20, 20, 20]);
+        cluster.idle(1);
+        assert_eq!(cluster.latest().bytes, 18 * expected);
+    }
+    cluster.finish_rebalance();
+    assert_eq!(cluster.latest().bytes_done, 36 * GIB);
+}
