@@ -95,6 +95,8 @@ pub(super) struct ReplicaFetcher {
     lags: Lags,
     /// The last logged error of each partition that has not been appended to since.
     logged_errors: BTreeMap<PartitionKey, String>,
+    /// The reason why the last fetch failed as a whole. Only a new reason is logged.
+    last_failure: Option<String>,
     /// The throttled partitions, with the time of their next check.
     throttled_until: BTreeSet<(Moment, PartitionKey)>,
     timer: DeadlineTimer,
@@ -133,6 +135,7 @@ impl ReplicaFetcher {
             broker_epoch,
             topics: BTreeMap::new(),
             logged_errors: BTreeMap::new(),
+            last_failure: None,
             throttled_until: BTreeSet::new(),
             timer: DeadlineTimer::default(),
             _watch: watch,
@@ -334,12 +337,15 @@ impl Handler<Fetched> for ReplicaFetcher {
 
     fn handle(&mut self, Fetched(decoded): Fetched, ctx: &mut Context<Self>) {
         let now = self.parts.clock.now();
+        let last_failure = self.last_failure.take();
         let decoded = decoded.unwrap_or_else(|why| {
             let leader = self.leader;
-            let warnings = &self.parts.warnings;
-            warnings.warn(format_args!(
-                "replica fetch from broker {leader} failed and will be retried: {why}"
-            ));
+            let line =
+                format!("replica fetch from broker {leader} failed and will be retried: {why}");
+            if last_failure.as_ref() != Some(&line) {
+                self.parts.warnings.warn(format_args!("{line}"));
+            }
+            self.last_failure = Some(line);
             DecodedFetch {
                 end: FetchOutcome::Failed,
                 partitions: Vec::new(),

@@ -10,7 +10,9 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
+use log::Level;
 use openraft::async_runtime::{AsyncRuntime, WatchReceiver};
+use openraft::errors::{ClientWriteError, RaftError};
 use openraft::{BasicNode, ChangeMembers, Instant, ServerState};
 
 use super::peer_messages::{Incarnation, PeerRequest};
@@ -52,6 +54,7 @@ pub(super) fn spawn(raft: Raft, network: Network, state: Rc<State>) {
     Runtime::spawn(async move {
         let mut server = raft.server_metrics();
         let mut leads_since = None;
+        let mut previous = None;
         loop {
             let leads_others = {
                 let now = server.borrow_and_update();
@@ -80,9 +83,13 @@ pub(super) fn spawn(raft: Raft, network: Network, state: Rc<State>) {
                 }
                 next_action(&now, &network, &state, leads_since.elapsed())
             };
-            if let Some(action) = action {
-                execute(&raft, &network, &state, action).await;
+            if let Some(action) = action.clone() {
+                // Without a majority, the same step fails in every round.
+                let is_retry = previous.as_ref() == Some(&action);
+                let level = if is_retry { Level::Debug } else { Level::Warn };
+                execute(&raft, &network, &state, action, level).await;
             }
+            previous = action;
         }
     });
 }
@@ -141,22 +148,37 @@ fn next_action(
     members.learner_ids().find(is_forgotten).map(Action::Remove)
 }
 
-/// Executes one step. A failed step is retried in the next round.
-async fn execute(raft: &Raft, network: &Network, state: &State, action: Action) {
+/// Changes the membership. The error is the reason for the log.
+async fn change_members(raft: &Raft, change: ChangeMembers<u64, BasicNode>) -> Result<(), String> {
+    match raft.change_membership(change, true).await {
+        Ok(_) => Ok(()),
+        Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) => {
+            Err("a majority of the voters does not follow this node".to_owned())
+        }
+        Err(error) => Err(error.to_string()),
+    }
+}
+
+/// Executes one step, and logs its warnings at `level`. A failed step is retried in the next round.
+async fn execute(raft: &Raft, network: &Network, state: &State, action: Action, level: Level) {
     match action {
         Action::FinishChange => {
             let nothing_more = ChangeMembers::AddVoterIds(BTreeSet::new());
-            if let Err(error) = raft.change_membership(nothing_more, true).await {
-                log::warn!("cannot complete the voter change of the metadata quorum: {error}");
+            if let Err(error) = change_members(raft, nothing_more).await {
+                log::log!(
+                    level,
+                    "cannot complete the voter change of the metadata quorum: {error}"
+                );
             }
         }
         Action::Demote(peer) => {
-            log::warn!(
+            log::log!(
+                level,
                 "voter {peer} of the metadata quorum has lost its log; demoting it until it has caught up"
             );
             let change = ChangeMembers::RemoveVoters(BTreeSet::from([peer]));
-            if let Err(error) = raft.change_membership(change, true).await {
-                log::warn!("cannot demote voter {peer} to an observer: {error}");
+            if let Err(error) = change_members(raft, change).await {
+                log::log!(level, "cannot demote voter {peer} to an observer: {error}");
             }
             // This must follow the change, because applying a demotion clears the flag.
             state.mark_for_promotion(peer);
@@ -175,18 +197,20 @@ async fn execute(raft: &Raft, network: &Network, state: &State, action: Action) 
         }
         Action::Remove(peer) => {
             let change = ChangeMembers::RemoveNodes(BTreeSet::from([peer]));
-            match raft.change_membership(change, true).await {
-                Ok(_) => {
+            match change_members(raft, change).await {
+                Ok(()) => {
                     log::info!("removed unreachable observer {peer} from the metadata quorum")
                 }
-                Err(error) => log::warn!("cannot remove unreachable observer {peer}: {error}"),
+                Err(error) => {
+                    log::log!(level, "cannot remove unreachable observer {peer}: {error}")
+                }
             }
         }
         Action::Promote(peer) => {
             let change = ChangeMembers::AddVoterIds(BTreeSet::from([peer]));
-            match raft.change_membership(change, true).await {
-                Ok(_) => log::info!("node {peer} is now a voter of the metadata quorum"),
-                Err(error) => log::warn!("cannot promote node {peer} to a voter: {error}"),
+            match change_members(raft, change).await {
+                Ok(()) => log::info!("node {peer} is now a voter of the metadata quorum"),
+                Err(error) => log::log!(level, "cannot promote node {peer} to a voter: {error}"),
             }
         }
     }
