@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::future::Future;
 use std::net::IpAddr;
 use std::pin::Pin;
+use std::sync::Arc;
 
 use ipnet::IpNet;
 
@@ -254,6 +255,8 @@ pub struct TopicLag {
     pub lag: Lag,
     /// A partition in which an open transaction blocks the group.
     pub blocked: Option<i32>,
+    /// Whether the group is known to have no members.
+    pub is_inactive: bool,
 }
 
 /// The lag of a group on each of its partitions.
@@ -261,6 +264,8 @@ pub struct TopicLag {
 pub struct GroupLag {
     /// The partitions that the group has offsets for or subscribes to.
     pub partitions: BTreeMap<TopicPartition, Lag>,
-    /// Whether the group has further partitions, which exceed `milena.metrics.partitions.max`.
+    /// The lag on the partitions that exceed `milena.metrics.partitions.max`, by topic.
+    pub remainder: BTreeMap<Arc<str>, Lag>,
+    /// Whether the group has further partitions, whose lag is unknown.
     pub is_partial: bool,
 }

@@ -1,12 +1,11 @@
-//! Reads the committed offsets of all groups for monitoring, and lists the partitions of their
-//! topics without one. A share group has no commits; its progress is read from the share coordinator.
+//! Reads the committed offsets of all groups for monitoring, with the sizes of their topics. A share
+//! group has no commits; its progress is read from the share coordinator.
 //!
-//! The read does not wait for the high watermark, because the caller polls again soon. Invariant:
-//! after [`Budget::settle`], the replies together contain no more partitions than the budget.
+//! The read does not wait for the high watermark, because the caller polls again soon. Invariant: a
+//! reply is smaller than the state of its group, which `milena.group.state.bytes.max` limits.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use actix::prelude::*;
@@ -16,20 +15,12 @@ use super::group::GroupActor;
 use super::shard::GroupShardActor;
 use super::share_state::read_summaries;
 use crate::runtime::gather::{Slot, gather};
-use crate::share_state::ShareStateClient;
-use milena_coordination::group::offsets::CommittedOffsets;
 use milena_coordination::lag::share_progress;
-use milena_metadata::Image;
-use milena_wire::CollectTree as _;
 use milena_wire::model::{Offset, Timestamp, TopicPartition};
-use milena_wire::protocol::consumer_offsets::share::StateTopics;
 
 /// How long a share group waits for the share coordinators. It is shorter than the caller's timeout,
 /// so that an unavailable coordinator does not hide the lag of the other groups.
 const SHARE_TIMEOUT: Duration = Duration::from_secs(2);
-/// An offset counts once more for every this many bytes of its group's id, which each of its
-/// metric series repeats.
-const ID_BYTES_PER_OFFSET: usize = 256;
 
 /// How far a group has consumed a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -76,94 +67,58 @@ impl Progress {
 
 /// The progress of one group.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct GroupCommits {
+pub struct GroupOffsets {
     pub group: Arc<str>,
-    /// Sorted, and truncated to the budget.
-    pub partitions: Vec<(TopicPartition, Progress)>,
-    /// The number of partitions that exceeded the budget.
-    pub left_out: usize,
+    pub has_members: bool,
+    /// The partitions for which the group has state, sorted.
+    pub offsets: Vec<(TopicPartition, Progress)>,
+    /// The topics that it has state for or subscribes to. Each has its number of partitions, and the
+    /// progress of those that are not in `offsets`.
+    pub topics: BTreeMap<Arc<str>, (usize, Progress)>,
 }
 
-impl GroupCommits {
-    /// Adds those of a topic's `size` partitions that are not `known`, as far as the budget allows.
-    fn add_unclaimed(
-        &mut self,
-        topic: &Arc<str>,
-        size: usize,
-        known: &BTreeSet<i32>,
-        budget: &Budget,
-    ) {
-        let all = 0..i32::try_from(size).unwrap_or(i32::MAX);
-        let count = all.len() - known.range(all.clone()).count();
-        let included = reserve(&budget.unclaimed, &self.group, count);
-        let unclaimed = all
-            .filter(|index| !known.contains(index))
-            .take(included)
-            .map(|index| {
-                (
-                    TopicPartition::new(Arc::clone(topic), index),
-                    Progress::Unclaimed,
-                )
-            });
-        self.partitions.extend(unclaimed);
-        self.left_out += count - included;
+impl GroupOffsets {
+    /// Returns the part of `offsets` that belongs to a topic.
+    pub fn offsets_in(&self, topic: &str) -> &[(TopicPartition, Progress)] {
+        let start = self.offsets.partition_point(|it| &*it.0.topic < topic);
+        let end = self.offsets.partition_point(|it| &*it.0.topic <= topic);
+        &self.offsets[start..end]
     }
 
-    fn sort(&mut self) {
-        self.partitions.sort_by(|one, other| one.0.cmp(&other.0));
-    }
-}
-
-/// The number of partitions that one read of all groups may still return. Unclaimed partitions get
-/// only what the others leave, so that they never displace a committed offset.
-#[derive(Debug)]
-pub struct Budget {
-    claimed: AtomicUsize,
-    unclaimed: AtomicUsize,
-}
-
-impl Budget {
-    /// Creates a budget of `partitions_max` partitions.
-    pub fn new(partitions_max: usize) -> Budget {
-        Budget {
-            claimed: AtomicUsize::new(partitions_max),
-            unclaimed: AtomicUsize::new(partitions_max),
-        }
+    /// Returns the number of partitions that the group has state for or subscribes to.
+    pub fn claimed(&self) -> usize {
+        let subscribed = self
+            .topics
+            .iter()
+            .filter(|(_, it)| it.1 == Progress::Missing);
+        let missing =
+            subscribed.map(|(topic, it)| it.0.saturating_sub(self.offsets_in(topic).len()));
+        self.offsets.len() + missing.sum::<usize>()
     }
 
-    /// Removes the unclaimed partitions that do not fit, once all groups have replied.
-    pub fn settle(&self, groups: &mut [GroupCommits]) {
-        for group in groups {
-            let count = group.partitions.len();
-            group.partitions.retain(|(_, progress)| {
-                *progress != Progress::Unclaimed || reserve(&self.claimed, &group.group, 1) == 1
-            });
-            group.left_out += count - group.partitions.len();
-        }
+    fn with_offsets(self, mut offsets: Vec<(TopicPartition, Progress)>) -> GroupOffsets {
+        offsets.sort_by(|one, other| one.0.cmp(&other.0));
+        offsets.shrink_to_fit();
+        GroupOffsets { offsets, ..self }
     }
 }
 
 /// Reads the committed offsets of a shard's groups. A shard that is loading drops the slot.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub struct ReadCommits {
-    /// Shared by all shards and groups.
-    pub budget: Arc<Budget>,
-    pub slot: Slot<Vec<GroupCommits>>,
-}
+pub struct ReadCommits(pub Slot<Vec<GroupOffsets>>);
 
 impl Handler<ReadCommits> for GroupShardActor {
     type Result = ();
 
-    fn handle(&mut self, ReadCommits { budget, slot }: ReadCommits, ctx: &mut Context<Self>) {
+    fn handle(&mut self, ReadCommits(slot): ReadCommits, ctx: &mut Context<Self>) {
         if !self.log.is_serving() {
             return;
         }
         let groups = self.group_actors();
         let (slots, commits) = gather(groups.len());
         for (group, slot) in groups.into_iter().zip(slots) {
-            let budget = Arc::clone(&budget);
-            group.do_send(ReadGroupCommits { budget, slot });
+            group.do_send(ReadGroupCommits(slot));
         }
         let reply = async move { slot.reply(commits.all().await.into_iter().flatten().collect()) };
         ctx.spawn(reply.into_actor(self));
@@ -173,141 +128,65 @@ impl Handler<ReadCommits> for GroupShardActor {
 /// Reads the committed offsets of one group.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub(super) struct ReadGroupCommits {
-    budget: Arc<Budget>,
-    slot: Slot<GroupCommits>,
-}
+pub(super) struct ReadGroupCommits(Slot<GroupOffsets>);
 
 impl Handler<ReadGroupCommits> for GroupActor {
     type Result = ();
 
-    fn handle(&mut self, read: ReadGroupCommits, ctx: &mut Context<Self>) {
-        let id = self.id();
+    fn handle(&mut self, ReadGroupCommits(slot): ReadGroupCommits, ctx: &mut Context<Self>) {
+        let Some((topics, client)) = self.used_share_partitions() else {
+            let committed = self.committed_offsets();
+            let offsets = committed.commits().map(|(topic, index, offset, at)| {
+                (
+                    TopicPartition::new(Arc::clone(topic), index),
+                    Progress::of_commit(offset, at),
+                )
+            });
+            return slot.reply(
+                self.without_offsets(committed.topics())
+                    .with_offsets(offsets.collect()),
+            );
+        };
+        let group = self.without_offsets(topics.values().map(|topic| &topic.name));
+        let reads: Vec<_> = read_summaries(self.id(), &topics, client).collect();
+        let deadline = Instant::now() + SHARE_TIMEOUT;
+        let reply = async move {
+            let mut offsets = Vec::new();
+            for (name, reply) in reads {
+                let progress = match timeout_at(deadline, reply).await {
+                    Ok(Ok(summary)) => match summary.start_offset.zip(share_progress(&summary)) {
+                        Some((start, offset)) => Progress::Shared { start, offset },
+                        None => Progress::Missing,
+                    },
+                    _ => Progress::Unavailable,
+                };
+                offsets.push((name, progress));
+            }
+            slot.reply(group.with_offsets(offsets));
+        };
+        ctx.spawn(reply.into_actor(self));
+    }
+}
+
+impl GroupActor {
+    /// Starts the reply of a group that has state for these topics.
+    fn without_offsets<'a>(&self, with_state: impl Iterator<Item = &'a Arc<str>>) -> GroupOffsets {
         let image = self.image();
-        if let Some((topics, client)) = self.used_share_partitions() {
-            let commits = read_share_group(id, &topics, &image, client, &read.budget);
-            ctx.spawn(async move { read.slot.reply(commits.await) }.into_actor(self));
-            return;
+        let mut topics = BTreeMap::new();
+        for topic in with_state.filter_map(|name| image.topic(name)) {
+            topics.insert(
+                Arc::clone(&topic.name),
+                (topic.partitions.len(), Progress::Unclaimed),
+            );
         }
-        let topics = self.consumed_topics();
-        let committed = self.committed_offsets();
-        let mut commits = read_group(id, committed, &topics, &read.budget.claimed);
-        let unsubscribed = committed.topics().filter(|it| !topics.contains_key(*it));
-        for topic in unsubscribed.filter_map(|name| image.topic(name)) {
-            let known = committed.partitions(&topic.name).collect_tree();
-            commits.add_unclaimed(&topic.name, topic.partitions.len(), &known, &read.budget);
+        for (name, size) in self.consumed_topics() {
+            topics.insert(name, (size, Progress::Missing));
         }
-        commits.sort();
-        read.slot.reply(commits);
-    }
-}
-
-/// Reads a group's progress on all partitions of `topics`, and on the others that have a commit.
-fn read_group(
-    group: &Arc<str>,
-    committed: &CommittedOffsets,
-    topics: &BTreeMap<Arc<str>, usize>,
-    room: &AtomicUsize,
-) -> GroupCommits {
-    let others = || {
-        let commits = committed.commits();
-        commits.filter(|(topic, ..)| !topics.contains_key(*topic))
-    };
-    let count = topics.values().sum::<usize>() + others().count();
-    let included = reserve(room, group, count);
-    let subscribed = topics.iter().flat_map(|(topic, partitions)| {
-        (0..).take(*partitions).map(move |partition| {
-            let commit = committed.get(topic, partition);
-            let progress = commit.map(|it| Progress::of_commit(it.offset, it.committed));
-            (topic, partition, progress.unwrap_or(Progress::Missing))
-        })
-    });
-    let others = others()
-        .map(|(topic, partition, offset, at)| (topic, partition, Progress::of_commit(offset, at)));
-    let partitions = subscribed
-        .chain(others)
-        .take(included)
-        .map(|(topic, index, progress)| (TopicPartition::new(Arc::clone(topic), index), progress))
-        .collect();
-    GroupCommits {
-        group: Arc::clone(group),
-        partitions,
-        left_out: count - included,
-    }
-}
-
-/// Takes up to `count` offsets from the budget, and returns how many were available.
-fn reserve(room: &AtomicUsize, group: &str, count: usize) -> usize {
-    let cost = 1 + group.len() / ID_BYTES_PER_OFFSET;
-    let included = |room: usize| count.min(room / cost);
-    let take = |room: usize| Some(room - included(room) * cost);
-    let before = room.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take);
-    included(before.unwrap_or(0))
-}
-
-/// Reads the progress of a share group.
-fn read_share_group(
-    group: &Arc<str>,
-    topics: &StateTopics,
-    image: &Image,
-    client: &ShareStateClient,
-    budget: &Budget,
-) -> impl Future<Output = GroupCommits> + use<> {
-    let count = topics.values().map(|topic| topic.partitions.len()).sum();
-    let included = reserve(&budget.claimed, group, count);
-    let reads: Vec<_> = read_summaries(group, topics, client)
-        .take(included)
-        .collect();
-    let mut commits = GroupCommits {
-        group: Arc::clone(group),
-        partitions: Vec::new(),
-        left_out: count - included,
-    };
-    for (id, topic) in topics {
-        let size = image.topic_by_id(id).map_or(0, |it| it.partitions.len());
-        commits.add_unclaimed(&topic.name, size, &topic.partitions, budget);
-    }
-    let deadline = Instant::now() + SHARE_TIMEOUT;
-    async move {
-        for (name, reply) in reads {
-            let progress = match timeout_at(deadline, reply).await {
-                Ok(Ok(summary)) => match summary.start_offset.zip(share_progress(&summary)) {
-                    Some((start, offset)) => Progress::Shared { start, offset },
-                    None => Progress::Missing,
-                },
-                _ => Progress::Unavailable,
-            };
-            commits.partitions.push((name, progress));
+        GroupOffsets {
+            group: Arc::clone(self.id()),
+            has_members: self.has_members(),
+            offsets: Vec::new(),
+            topics,
         }
-        commits.sort();
-        commits
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn offsets_of_a_group_with_a_long_id_take_more_of_the_budget() {
-        let room = AtomicUsize::new(100);
-        assert_eq!(reserve(&room, &"g".repeat(10_000), 50), 2);
-        assert_eq!(reserve(&room, "g", 50), 20);
-    }
-
-    #[test]
-    fn unclaimed_partitions_get_only_the_budget_that_offsets_leave() {
-        let budget = Budget::new(10);
-        let mut groups = [GroupCommits {
-            group: "first".into(),
-            partitions: Vec::new(),
-            left_out: 0,
-        }];
-        groups[0].add_unclaimed(&"t".into(), 100, &BTreeSet::from([0, 100]), &budget);
-        assert_eq!(reserve(&budget.claimed, "second", 8), 8);
-        budget.settle(&mut groups);
-        let indexes = groups[0].partitions.iter().map(|(name, _)| name.partition);
-        assert_eq!(indexes.collect::<Vec<_>>(), [1, 2]);
-        assert_eq!(groups[0].left_out, 97);
     }
 }

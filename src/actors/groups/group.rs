@@ -116,6 +116,10 @@ impl GroupActor {
         self.group.committed_offsets()
     }
 
+    pub(super) fn has_members(&self) -> bool {
+        self.group.has_members()
+    }
+
     pub(super) fn image(&self) -> Arc<Image> {
         self.context.image()
     }

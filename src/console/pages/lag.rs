@@ -144,6 +144,24 @@ pub(super) fn findings(lag: Lag, transaction: Option<&OpenTransaction>) -> Vec<F
     findings
 }
 
+/// Returns the note for a group that has stopped, unless retention threatens its unread records.
+pub(super) fn stopped_note(cx: &Context, group: &str, lag: Lag) -> Option<Finding> {
+    let activity = cx.state.activity.borrow();
+    let is_inactive = activity.groups.get(group)?.iter().all(|it| it.is_inactive);
+    // The other verdicts mean a loss, or a client that commits without being a member.
+    let is_idle = matches!(
+        lag.verdict,
+        Verdict::Uncommitted | Verdict::Stopped | Verdict::Rewound
+    );
+    (is_inactive && is_idle && !lag.is_expiring()).then(|| Finding {
+        tone: Tone::Plain,
+        text: format!(
+            "has no members, and has unread records (lag {})",
+            records(lag)
+        ),
+    })
+}
+
 /// Looks up the open transactions of these partitions, with the caller's rights.
 pub(super) async fn open_transactions(
     cx: &Context,
@@ -172,11 +190,17 @@ pub(super) struct Sample {
 impl Sample {
     pub(super) async fn load(cx: &Context, group: &str) -> Sample {
         let mut sample = cx.state.host.group_lag(group).await.unwrap_or_default();
-        let count = sample.partitions.len();
+        let count = sample.partitions.len() + sample.remainder.len();
+        sample.remainder.retain(|topic, _| cx.sees_topic(topic));
         sample.partitions.retain(|it, _| cx.sees_topic(&it.topic));
-        let has_hidden_topics = sample.partitions.len() < count;
+        let has_hidden_topics = sample.partitions.len() + sample.remainder.len() < count;
         let omitted = (sample.is_partial || has_hidden_topics).then_some(Lag::UNKNOWN);
-        let lags = sample.partitions.values().copied().chain(omitted);
+        let lags = sample
+            .partitions
+            .values()
+            .chain(sample.remainder.values())
+            .copied()
+            .chain(omitted);
         let blocked = sample
             .partitions
             .iter()

@@ -30,9 +30,9 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
         Some(checked) => health::causes(cx, checked),
         None => causes::group(&broker_problems(cx, &cluster), &topics, |_| true),
     };
-    problems.retain(|cause| cause.tone() != Tone::Plain);
     add_group_problems(cx, &mut problems).await;
     problems.sort_by_key(Cause::tone);
+    let notes = Vec::from_iter(problems.extract_if(.., |cause| cause.tone() == Tone::Plain));
     let activity = cx.state.activity.borrow();
     let health = match problems.first() {
         None if !activity.has_all_groups => badge(Tone::Plain, "Measuring lag"),
@@ -40,7 +40,7 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
         Some(worst) => badge(worst.tone(), format::plural(problems.len(), "problem")),
     };
     let body = html! {
-        @if !problems.is_empty() { (problem_list(&problems)) }
+        @if !problems.is_empty() { (problem_list("Current problems", &problems)) }
         (stats(cx, &cluster, &topics))
         @if topics.iter().all(|topic| is_internal(&topic.name)) { (first_steps(cx, &cluster)) }
         @if cx.sees_cluster() { div.columns {
@@ -48,6 +48,7 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
             (chart::lag(Some(&activity.lag), activity.total_lag(), cx.now()))
         } }
         (cluster.broker_table(cx))
+        @if !notes.is_empty() { (problem_list("Notes", &notes)) }
     };
     let subtitle =
         html! { (health) span { "Cluster " code { (shown(&cluster.description.cluster_id)) } } };
@@ -93,7 +94,7 @@ fn first_steps(cx: &Context, cluster: &Cluster) -> Markup {
     } } }
 }
 
-fn problem_list(problems: &[Cause]) -> Markup {
+fn problem_list(title: &str, problems: &[Cause]) -> Markup {
     let list = html! { ul.problems {
         @for cause in problems.iter().take(PROBLEMS_SHOWN) { (cause.render()) }
         @if problems.len() > PROBLEMS_SHOWN { li { span.muted {
@@ -101,7 +102,7 @@ fn problem_list(problems: &[Cause]) -> Markup {
             a href="/health" { "health" } ", " a href="/topics?sort=health" { "topics" } " and " a href="/groups?sort=lag" { "groups" } "."
         } } }
     } };
-    widgets::card("Current problems", &list)
+    widgets::card(title, &list)
 }
 
 /// Returns the problems that a caller can see without the health check of the whole cluster.
@@ -149,14 +150,14 @@ async fn add_group_problems(cx: &Context, causes: &mut Vec<Cause>) {
             }
             unexplained => unexplained,
         };
-        others.extend(
-            lag::findings(Lag { verdict, ..*lag }, None)
-                .into_iter()
-                .map(|finding| {
-                    let text = format!("group {} {}", shown(group), finding.text);
-                    explained(finding.tone, text, link("/group/why", &[("group", group)]))
-                }),
-        );
+        let findings = match lag::stopped_note(cx, group, *lag) {
+            Some(note) => vec![note],
+            None => lag::findings(Lag { verdict, ..*lag }, None),
+        };
+        others.extend(findings.into_iter().map(|finding| {
+            let text = format!("group {} {}", shown(group), finding.text);
+            explained(finding.tone, text, link("/group/why", &[("group", group)]))
+        }));
     }
     for (cause, groups) in unmeasured {
         let finding = Finding::of_groups(&groups, "whose lag cannot be measured");

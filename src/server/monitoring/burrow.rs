@@ -140,10 +140,13 @@ impl Routes<'_> {
         let is_covered = Report::cover_all_groups(&reports, &self.view.image.load());
         let found = Report::newest_group(reports);
         let total = found.as_ref().map_or(Lag::default(), |it| it.total());
-        let is_unknown = |row: &PartitionLag| row.lag.verdict == Verdict::Unknown;
+        let is_unknown = found
+            .iter()
+            .flat_map(|it| it.parts())
+            .all(|(_, lag)| lag.verdict == Verdict::Unknown);
         let (code, status, rows) = match found.as_ref().map(|it| it.partitions.as_slice()) {
-            Some(rows) if rows.iter().all(is_unknown) => {
-                let message = "the group's lag is unknown, because the leaders or the share coordinators of its partitions did not respond, or the partitions exceed milena.metrics.partitions.max";
+            Some(_) if is_unknown => {
+                let message = "the group's lag is unknown, because the leaders or the share coordinators of its partitions did not respond";
                 return Err((StatusCode::SERVICE_UNAVAILABLE, message));
             }
             Some(rows) => (StatusCode::OK, burrow_group_status(total.verdict).1, rows),
@@ -160,7 +163,7 @@ impl Routes<'_> {
             "status": status,
             "complete": if rows.is_empty() { 1.0 } else { complete as f64 / rows.len() as f64 },
             "partitions": listed.map(partition).collect::<Value>(),
-            "partition_count": rows.len(),
+            "partition_count": rows.len() + found.as_ref().map_or(0, |it| it.left_out),
             "maxlag": rows.iter().max_by_key(|row| row.lag.records.value()).map(partition),
             "totallag": total.records.value(),
             "lag_seconds": seconds(total),

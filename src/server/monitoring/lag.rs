@@ -4,6 +4,7 @@
 mod families;
 pub(super) mod probe;
 mod report;
+pub(super) mod selection;
 pub(super) mod tracker;
 mod trend;
 

@@ -3,8 +3,8 @@
 //!
 //! A broker reports only the groups that it coordinates, so each group appears once in the cluster.
 //! A measurement reads the groups' offsets, then asks the partitions' leaders (`lag::probe`), and
-//! evaluates the result ([`tracker`]). Invariants: at most `milena.metrics.partitions.max` group
-//! partitions are tracked, and a measurement searches at most [`SEARCHES_MAX`] offsets in the logs.
+//! evaluates the result ([`tracker`]). Invariants: only the partitions of a [`Selection`] are tracked,
+//! and a measurement searches at most [`SEARCHES_MAX`] offsets in the logs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -16,10 +16,11 @@ use tokio::task::JoinSet;
 use super::BrokerView;
 use super::end_offsets::EndOffsets;
 use super::lag::probe::{LogState, Target};
-use super::lag::tracker::{self, Logs, Tracker};
+use super::lag::selection::Selection;
+use super::lag::tracker::{self, GroupCommits, Logs, Tracker};
 use super::lag::{LagReport, SEARCHES_MAX};
 use super::reports::{ClusterReports, Query, Report, Reporter};
-use milena_actors::groups::commits::{Budget, GroupCommits, ReadCommits};
+use milena_actors::groups::commits::{GroupOffsets, ReadCommits};
 use milena_actors::groups::router::GroupRouter;
 use milena_actors::runtime::clock::Clock;
 use milena_actors::runtime::gather::gather;
@@ -32,6 +33,8 @@ use milena_wire::model::{BrokerId, CONSUMER_OFFSETS, Offset, TopicPartition};
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum number of partitions in a query, which keeps it below the size limit.
 const TARGETS_MAX: usize = 500;
+/// The number of offsets after which the measurement yields its thread, which the quorum shares.
+const OFFSETS_PER_TURN: usize = 5_000;
 
 /// The dependencies and settings of the measurement.
 pub(super) struct LagParts {
@@ -85,11 +88,12 @@ impl LagMonitor {
 
     async fn measure(&mut self) -> Option<LagReport> {
         let mut shards = led_shards(&self.view.image.load(), self.view.broker);
-        let (mut groups, loaded) = self.commits().await?;
+        let (groups, loaded) = self.commits().await?;
         if loaded < shards.len() {
             shards.clear();
         }
         let logs = self.logs(&groups).await;
+        let mut groups = self.select(groups, &logs).await;
         if self.tracker.suspects_deletion(&groups, &logs) {
             // An application may have committed and then deleted its records since the first read,
             // as Kafka Streams does in its repartition topics.
@@ -107,26 +111,43 @@ impl LagMonitor {
 
     /// Returns the progress of the groups that this broker coordinates, and the number of shards
     /// that are loaded.
-    async fn commits(&self) -> Option<(Vec<GroupCommits>, usize)> {
-        let budget = Arc::new(Budget::new(self.parts.partitions_max));
+    async fn commits(&self) -> Option<(Vec<GroupOffsets>, usize)> {
         let shards = self.parts.groups.shards();
         let (slots, replies) = gather(shards.len());
         for (shard, slot) in shards.iter().zip(slots) {
-            let budget = Arc::clone(&budget);
-            shard.do_send(ReadCommits { budget, slot });
+            shard.do_send(ReadCommits(slot));
         }
         let replies = tokio::time::timeout(TIMEOUT, replies.all()).await.ok()?;
         let loaded = replies.iter().flatten().count();
-        let mut groups: Vec<_> = replies.into_iter().flatten().flatten().collect();
-        budget.settle(&mut groups);
-        Some((groups, loaded))
+        Some((replies.into_iter().flatten().flatten().collect(), loaded))
+    }
+
+    async fn select(&self, groups: Vec<GroupOffsets>, logs: &Logs) -> Vec<GroupCommits> {
+        let mut selection = Selection::new(&groups, logs, self.parts.partitions_max);
+        let mut selected = Vec::with_capacity(groups.len());
+        let mut work = 0;
+        for group in groups {
+            work += group.offsets.len() + group.topics.len();
+            let previous = self.tracker.representative(&group.group);
+            selected.push(selection.select(group, previous));
+            if work >= OFFSETS_PER_TURN {
+                work = 0;
+                tokio::task::yield_now().await;
+            }
+        }
+        selected
     }
 
     /// Returns the state of the groups' partitions, without those whose leader does not respond.
-    async fn logs(&self, groups: &[GroupCommits]) -> Logs {
-        let partitions = groups.iter().flat_map(|group| &group.partitions);
-        let names: BTreeSet<&TopicPartition> = partitions.map(|(name, _)| name).collect_tree();
-        let targets = names.into_iter().map(|it| Target::new(it, Offset::NONE));
+    async fn logs(&self, groups: &[GroupOffsets]) -> Logs {
+        let topics: BTreeMap<_, _> = groups.iter().flat_map(|it| &it.topics).collect_tree();
+        let targets = topics.into_iter().flat_map(|(topic, (size, _))| {
+            (0..).take(*size).map(|partition| Target {
+                topic: Arc::clone(topic),
+                partition,
+                offset: Offset::NONE,
+            })
+        });
         let responses = self.query(targets.collect(), Query::Logs, |report| report.logs);
         let Responses {
             results,

@@ -127,6 +127,9 @@ pub(crate) struct GroupTopicLag {
     pub(crate) lag: Lag,
     /// A partition in which an open transaction blocks the group.
     pub(crate) blocked: Option<i32>,
+    /// Whether the group is known to have no members.
+    #[serde(default)]
+    pub(crate) is_inactive: bool,
 }
 
 /// The measurements of this node. Clones share them.
@@ -261,20 +264,34 @@ impl Reporter {
 }
 
 fn lags_by_topic(lag: &LagReport) -> Vec<GroupTopicLag> {
-    lag.groups
-        .iter()
-        .flat_map(|(id, group)| {
-            group.by_topic().map(|rows| GroupTopicLag {
-                group: Arc::clone(id),
-                topic: Arc::clone(&rows[0].topic),
-                lag: group.sum(rows),
-                blocked: rows
-                    .iter()
-                    .find(|row| row.lag.verdict == Verdict::Blocked)
-                    .map(|row| row.partition),
-            })
-        })
-        .collect()
+    let mut lags = Vec::new();
+    for (id, group) in &lag.groups {
+        let mut by_topic: BTreeMap<&Arc<str>, (Lag, Option<i32>)> = BTreeMap::new();
+        for (topic, lag) in group.parts() {
+            let (sum, _) = by_topic.entry(topic).or_default();
+            *sum = sum.plus(lag);
+        }
+        for row in group
+            .partitions
+            .iter()
+            .filter(|it| it.lag.verdict == Verdict::Blocked)
+        {
+            let (_, blocked) = by_topic.entry(&row.topic).or_default();
+            blocked.get_or_insert(row.partition);
+        }
+        lags.extend(
+            by_topic
+                .into_iter()
+                .map(|(topic, (lag, blocked))| GroupTopicLag {
+                    group: Arc::clone(id),
+                    topic: Arc::clone(topic),
+                    lag,
+                    blocked,
+                    is_inactive: group.is_inactive,
+                }),
+        );
+    }
+    lags
 }
 
 /// Returns the high watermarks of the topic's partitions that this broker leads.

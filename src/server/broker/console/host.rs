@@ -165,12 +165,14 @@ impl Host for BrokerHost {
         Box::pin(async move {
             let reports = self.reports.collect(&Query::Group(group.to_owned())).await;
             let group = Report::newest_group(reports.into_iter().filter_map(|(_, it)| it))?;
+            let is_partial = group.is_partial();
             let partitions = group.partitions.into_iter();
             Some(GroupLag {
                 partitions: partitions
                     .map(|row| (TopicPartition::new(row.topic, row.partition), row.lag))
                     .collect_tree(),
-                is_partial: group.left_out > 0,
+                remainder: group.remainder.by_topic,
+                is_partial,
             })
         })
     }
@@ -242,6 +244,7 @@ fn node_report(report: Report, is_lag_partial: bool) -> NodeReport {
         topic: lag.topic.to_string(),
         lag: lag.lag,
         blocked: lag.blocked,
+        is_inactive: lag.is_inactive,
     });
     NodeReport {
         topics: topics.collect(),

@@ -1,10 +1,7 @@
 //! The metric families of lag. Their names are those of kafka_exporter and of Burrow, where these
 //! have one. Invariant: a value that is unknown has no series.
 
-use std::collections::BTreeMap;
-
 use super::report::{GroupLag, LagReport, PartitionLag, burrow_group_status, burrow_status};
-use milena_client::lag::Verdict;
 use milena_telemetry::exposition::{Exposition, Kind, labels};
 
 const COMMITTED: &str = "The committed offset of a consumer group";
@@ -94,7 +91,11 @@ impl LagReport {
                 Some("kafka") => &[("consumergroup", id)],
                 _ => &[("consumer_group", id)],
             };
-            for row in &group.partitions {
+            // A representative has only the series of its age, which the alerts need.
+            let has_series = |row: &&PartitionLag| {
+                name.starts_with("milena") || !group.remainder.is_represented_by(row)
+            };
+            for row in group.partitions.iter().filter(has_series) {
                 if let Some(value) = value(row) {
                     let partition = row.partition.to_string();
                     let of_row = [("topic", &*row.topic), ("partition", &*partition)];
@@ -108,7 +109,7 @@ impl LagReport {
         let help = "The partitions of a group by the verdict on their lag";
         text.family("milena_group_partitions", Kind::Gauge, help);
         for (id, group) in &self.groups {
-            let mut counts = BTreeMap::from([(Verdict::Unknown, group.left_out)]);
+            let mut counts = group.remainder.verdicts.clone();
             for row in &group.partitions {
                 *counts.entry(row.lag.verdict).or_default() += 1;
             }
@@ -126,7 +127,8 @@ impl LagReport {
         for (id, group) in &self.groups {
             for rows in group.by_topic() {
                 let labels = labels(&[("consumer_group", id), ("topic", &rows[0].topic)]);
-                text.value(&labels, group.sum(rows).deleted);
+                let deleted = rows.iter().map(|row| row.lag.deleted);
+                text.value(&labels, deleted.fold(0, i64::saturating_add));
             }
         }
     }

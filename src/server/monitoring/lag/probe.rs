@@ -67,6 +67,14 @@ pub(crate) struct LogState {
 }
 
 impl LogState {
+    /// Returns the bounds for a group at `offset`. A valid commit proves that much of the log
+    /// committed.
+    pub(crate) fn bounds_for(&self, offset: Option<Offset>) -> LogBounds {
+        let valid = offset.filter(|offset| *offset <= self.log_end);
+        let end = valid.map_or(self.bounds.end, |it| it.max(self.bounds.end));
+        LogBounds { end, ..self.bounds }
+    }
+
     /// Creates the state of a log of which only the high watermark is known.
     pub(crate) fn ending_at(end: Offset) -> LogState {
         LogState {

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use milena_client::lag::{Lag, Verdict};
 use milena_coordination::lag::Commit;
+use milena_wire::model::TopicPartition;
 
 /// A commit in the evaluation window. It serializes as in Burrow's responses.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -43,6 +44,38 @@ pub(crate) struct PartitionLag {
     pub(crate) commits: usize,
 }
 
+/// The lag of a group on the partitions beyond `milena.metrics.partitions.max`.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Remainder {
+    pub(crate) by_topic: BTreeMap<Arc<str>, Lag>,
+    /// The number of partitions with each verdict.
+    #[serde(skip)]
+    pub(crate) verdicts: BTreeMap<Verdict, usize>,
+    /// The one that lags most. It has a row, and is not part of the sums.
+    #[serde(skip)]
+    pub(crate) representative: Option<TopicPartition>,
+}
+
+impl Remainder {
+    /// Adds `count` partitions that together have `lag`.
+    pub(crate) fn add(&mut self, topic: &Arc<str>, count: usize, lag: Lag) {
+        if count > 0 {
+            let sum = self.by_topic.entry(Arc::clone(topic)).or_default();
+            *sum = sum.plus(lag);
+            *self.verdicts.entry(lag.verdict).or_default() += count;
+        }
+    }
+
+    pub(crate) fn partitions(&self) -> usize {
+        self.verdicts.values().sum()
+    }
+
+    pub(crate) fn is_represented_by(&self, row: &PartitionLag) -> bool {
+        let name = self.representative.as_ref();
+        name.is_some_and(|it| it.topic == row.topic && it.partition == row.partition)
+    }
+}
+
 /// The lag of one group.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct GroupLag {
@@ -50,6 +83,11 @@ pub(crate) struct GroupLag {
     pub(crate) partitions: Vec<PartitionLag>,
     /// The number of partitions omitted because of the limit.
     pub(crate) left_out: usize,
+    #[serde(default)]
+    pub(crate) remainder: Remainder,
+    /// Whether the group is known to have no members.
+    #[serde(default)]
+    pub(crate) is_inactive: bool,
     /// The time of the measurement.
     pub(crate) measured_at: i64,
 }
@@ -57,14 +95,27 @@ pub(crate) struct GroupLag {
 impl GroupLag {
     /// Returns the lag on all partitions.
     pub(crate) fn total(&self) -> Lag {
-        self.sum(&self.partitions)
+        let unknown = self.is_partial().then_some(Lag::UNKNOWN);
+        self.parts()
+            .map(|(_, lag)| lag)
+            .chain(unknown)
+            .fold(Lag::default(), Lag::plus)
     }
 
-    /// Returns the lag on some partitions of the group, to which the omitted ones may belong.
-    pub(crate) fn sum(&self, partitions: &[PartitionLag]) -> Lag {
-        let omitted = (self.left_out > 0).then_some(Lag::UNKNOWN);
-        let lags = partitions.iter().map(|row| row.lag).chain(omitted);
-        lags.fold(Lag::default(), Lag::plus)
+    /// Returns the lag of each row, and that of the remainder on each topic.
+    pub(crate) fn parts(&self) -> impl Iterator<Item = (&Arc<str>, Lag)> {
+        let rows = self.partitions.iter().map(|row| (&row.topic, row.lag));
+        rows.chain(
+            self.remainder
+                .by_topic
+                .iter()
+                .map(|(topic, lag)| (topic, *lag)),
+        )
+    }
+
+    /// Whether the lag of the omitted partitions is missing, as in the report of an earlier release.
+    pub(crate) fn is_partial(&self) -> bool {
+        self.left_out > 0 && self.remainder.by_topic.is_empty()
     }
 
     /// Returns the partitions of each topic.
@@ -87,7 +138,9 @@ pub(crate) struct LagReport {
 impl LagReport {
     /// Returns the number of group partitions omitted because of the limit.
     pub(crate) fn left_out(&self) -> usize {
-        self.groups.values().map(|group| group.left_out).sum()
+        let count =
+            |it: &GroupLag| it.left_out + usize::from(it.remainder.representative.is_some());
+        self.groups.values().map(count).sum()
     }
 
     /// Returns the report that follows this one if the next measurement fails.
@@ -98,6 +151,17 @@ impl LagReport {
                 deleted: row.lag.deleted,
                 ..Lag::UNKNOWN
             };
+        }
+        for GroupLag {
+            remainder,
+            left_out,
+            ..
+        } in groups.values_mut()
+        {
+            remainder.verdicts = BTreeMap::from([(Verdict::Unknown, *left_out)]);
+            for lag in remainder.by_topic.values_mut() {
+                *lag = Lag::UNKNOWN;
+            }
         }
         LagReport {
             groups,

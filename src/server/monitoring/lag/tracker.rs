@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::probe::{LogState, Target, share};
-use super::report::{GroupLag, LagReport, PartitionLag};
+use super::report::{GroupLag, LagReport, PartitionLag, Remainder};
 use super::trend::{Totals, Trend};
-use milena_actors::groups::commits::{GroupCommits, Progress};
+use milena_actors::groups::commits::{GroupOffsets, Progress};
 use milena_client::lag::{Backlog, Estimate, Lag, LogBounds, NextRecord, Verdict};
 use milena_coordination::lag::{LagStatus, LagWindow};
 use milena_wire::CollectTree as _;
@@ -22,6 +22,16 @@ pub(crate) type Logs = BTreeMap<TopicPartition, LogState>;
 /// The result of each search that was attempted.
 pub(crate) type Searches = BTreeMap<Target, Option<NextRecord>>;
 
+/// The progress of one group, as a `Selection` has divided it.
+#[derive(Clone, Default)]
+pub(crate) struct GroupCommits {
+    pub(crate) group: Arc<str>,
+    pub(crate) is_inactive: bool,
+    /// The partitions that get a history, sorted.
+    pub(crate) partitions: Vec<(TopicPartition, Progress)>,
+    pub(crate) remainder: Remainder,
+}
+
 /// The history of all groups that a broker coordinates.
 #[derive(Default)]
 pub(crate) struct Tracker {
@@ -31,6 +41,7 @@ pub(crate) struct Tracker {
 #[derive(Default)]
 struct GroupHistory {
     partitions: BTreeMap<TopicPartition, History>,
+    representative: Option<TopicPartition>,
     trend: Trend,
 }
 
@@ -66,6 +77,11 @@ struct Search {
 }
 
 impl Tracker {
+    /// Returns the partition that stood for a group's remainder in the last measurement.
+    pub(crate) fn representative(&self, group: &str) -> Option<&TopicPartition> {
+        self.groups.get(group)?.representative.as_ref()
+    }
+
     /// Pairs each partition of the groups with its history and its log, if that is available.
     fn rows<'a>(
         &'a self,
@@ -130,13 +146,18 @@ impl Tracker {
         let mut before = std::mem::take(&mut self.groups);
         let mut report = LagReport::default();
         for group in groups {
-            if group.partitions.is_empty() && group.left_out == 0 {
+            if group.partitions.is_empty() && group.remainder.partitions() == 0 {
                 continue;
             }
             let mut history = before.remove(&group.group).unwrap_or_default();
+            history
+                .representative
+                .clone_from(&group.remainder.representative);
             let lag = GroupLag {
                 partitions: history.evaluate(group.partitions, logs, searches, now),
-                left_out: group.left_out,
+                left_out: group.remainder.partitions(),
+                remainder: group.remainder,
+                is_inactive: group.is_inactive,
                 measured_at: now.0,
             };
             report.groups.insert(Arc::clone(&group.group), lag);
@@ -147,10 +168,10 @@ impl Tracker {
 }
 
 /// Replaces each offset below the log start with the one in `later`, which was read after `logs`.
-pub(crate) fn confirm_deletions(groups: &mut [GroupCommits], later: &[GroupCommits], logs: &Logs) {
+pub(crate) fn confirm_deletions(groups: &mut [GroupCommits], later: &[GroupOffsets], logs: &Logs) {
     let later: BTreeMap<_, _> = later
         .iter()
-        .map(|it| (&it.group, &it.partitions))
+        .map(|it| (&it.group, &it.offsets))
         .collect_tree();
     for group in groups {
         let later = later.get(&group.group).map_or(&[][..], |it| it.as_slice());
@@ -316,10 +337,7 @@ impl History {
         self.may_have_missed = progress == Progress::Missing
             && (self.may_have_missed || self.bounds.is_some_and(is_behind_start));
         self.record_bounds(&log);
-        let mut bounds = log.bounds;
-        if let Some(offset) = progress.offset().filter(|offset| *offset <= log.log_end) {
-            bounds.end = bounds.end.max(offset);
-        }
+        let bounds = log.bounds_for(progress.offset());
         let backlog = self.backlog(progress, bounds);
         let first = self.first_unread(progress, bounds);
         let is_waiting = bounds.blocks(first);

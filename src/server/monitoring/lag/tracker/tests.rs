@@ -63,7 +63,7 @@ impl Model {
         let group = GroupCommits {
             group: "g".into(),
             partitions: names.clone().zip(progress).collect(),
-            left_out: 0,
+            ..GroupCommits::default()
         };
         (vec![group], names.zip(self.logs.clone()).collect())
     }
@@ -225,7 +225,13 @@ fn records_that_were_committed_and_then_deleted_during_a_measurement_are_no_loss
     let (mut groups, logs) = model.inputs();
     assert!(model.tracker.suspects_deletion(&groups, &logs));
     model.offsets[0] = Some(30);
-    confirm_deletions(&mut groups, &model.inputs().0, &logs);
+    let later = GroupOffsets {
+        group: "g".into(),
+        has_members: true,
+        offsets: model.inputs().0.remove(0).partitions,
+        topics: BTreeMap::new(),
+    };
+    confirm_deletions(&mut groups, &[later], &logs);
     assert!(!model.tracker.suspects_deletion(&groups, &logs));
 }
 
@@ -313,7 +319,7 @@ fn many_idle_groups_search_each_offset_once_within_the_limit_of_a_measurement() 
         GroupCommits {
             group: offset.to_string().into(),
             partitions: names.map(|name| (name, progress)).collect(),
-            left_out: 0,
+            ..GroupCommits::default()
         }
     };
     let groups: Vec<_> = (0..20).map(group).collect();
