@@ -305,3 +305,28 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: "milena", instance: "a"}
             exp_annotations: {summary: "The schema registry of a is unavailable or outdated"}
+  - interval: 1m
+    input_series:
+      - series: milena_problem{job="milena",instance="a",kind="object-store",severity="critical",node_id="1"}
+        values: 1x10
+      - series: milena_problem{job="milena",instance="b",kind="object-store",severity="critical",node_id="1"}
+        values: 1x10
+      - series: milena_problem{job="milena",instance="a",kind="disk-failed",severity="critical",node_id="1"}
+        values: 1x10
+      - series: milena_problem{job="milena",instance="a",kind="certificate-expiring",severity="warning",node_id="1"}
+        values: 1x10
+      - series: milena_problem{job="milena",instance="a",kind="maintenance",severity="notice",node_id="1"}
+        values: 1x10
+    alert_rule_test:
+      - {alertname: MilenaCriticalProblem, eval_time: 30s}
+      - alertname: MilenaCriticalProblem
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: "milena", kind: object-store, node_id: "1"}
+            exp_annotations: {summary: "milena has the problem object-store; `milena cluster health` shows the remedy"}
+      - {alertname: MilenaProblem, eval_time: 4m}
+      - alertname: MilenaProblem
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: "milena", kind: certificate-expiring, node_id: "1"}
+            exp_annotations: {summary: "milena has the problem certificate-expiring; `milena cluster health` shows the remedy"}

@@ -3,6 +3,19 @@
 groups:
   - name: milena
     rules:
+      # The table of problems, without the kinds that have a rule below. Those rules also work with earlier releases.
+      - alert: MilenaCriticalProblem
+        expr: max by (job, kind, node_id, subject, runbook) (milena_problem{severity="critical", kind!~"offline|under-min-isr|disk-failed|log-damaged|transaction-hanging"})
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} has the problem {{ $labels.kind }}; `milena cluster health` shows the remedy"
+      - alert: MilenaProblem
+        expr: max by (job, kind, node_id, subject, runbook) (milena_problem{severity="warning", kind!~"under-replicated|disk-nearly-full|uploads-stalled|log-damaged|schema-registry"})
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} has the problem {{ $labels.kind }}; `milena cluster health` shows the remedy"
       - alert: MilenaNodeDown
         expr: up == 0 and on (job, instance) last_over_time(kafka_server_kafkaserver_brokerstate[1d])
         for: 2m

@@ -15,7 +15,7 @@ pub mod settings;
 mod tests;
 mod throttle;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -30,8 +30,10 @@ use jobs::{Candidate, Cleaned, CleanerPool, Outcome, ScannedLog};
 use milena_metadata::{Image, ResourceKind};
 use milena_storage::CleaningStats;
 use milena_telemetry::cleaner_metrics::CleanerMetrics;
+use milena_telemetry::problems::{Alarm, Problems};
 use milena_wire::CollectTree as _;
 use milena_wire::model::TopicPartition;
+use milena_wire::model::health::{Kind, Problem, Severity};
 use schedule::{Dirt, Schedule};
 use settings::{CleanerSettings, CleanerSettingsSource};
 use throttle::SharedThrottle;
@@ -45,6 +47,7 @@ pub struct CleanerParts {
     /// Resolves the settings under an image.
     pub source: CleanerSettingsSource,
     pub metrics: CleanerMetrics,
+    pub problems: Problems,
     /// The memory of a thread for one decompressed record, and for a codec's window.
     pub buffer_bytes_max: usize,
     /// Counts the memory of the offset maps.
@@ -62,6 +65,10 @@ pub struct CleanerActor {
     /// The newest metadata.
     image: Arc<Image>,
     schedule: Schedule,
+    /// One for each log whose last scan or cleaning has failed.
+    alarms: BTreeMap<TopicPartition, Alarm>,
+    /// Raised while the settings disable the cleaner.
+    disabled: Alarm,
     scanning: bool,
     timer: Option<SpawnHandle>,
     /// Set during shutdown: the callers that wait for it to complete.
@@ -77,6 +84,8 @@ impl CleanerActor {
     /// Creates a cleaner, which starts its threads only when there is a log to scan.
     pub fn new(parts: CleanerParts) -> CleanerActor {
         CleanerActor {
+            alarms: BTreeMap::new(),
+            disabled: parts.problems.alarm(),
             parts,
             pool: None,
             image: Arc::default(),
@@ -210,6 +219,9 @@ impl CleanerActor {
                         ratio: cleanable.dirty_ratio(),
                         is_due: cleanable.is_due(candidate.log.config.min_cleanable_dirty_ratio),
                     };
+                    if !dirt.is_due && self.schedule.is_failing(&candidate.name) {
+                        self.schedule.done(&candidate.name);
+                    }
                     found.push((candidate.name.clone(), dirt, (candidate, cleanable)));
                 }
                 Err(why) => self.note_failure(&candidate.name, 0, &why),
@@ -283,9 +295,30 @@ impl CleanerActor {
             self.parts.metrics.panics.inc();
         }
         log::warn!("compaction of {name} failed and will be retried in {wait:?}: {why}");
+        let message = format!("the compaction of {name} fails, so its log keeps growing: {why}");
+        let advice = format!(
+            "remove the cause; the cleaner retries every {} s",
+            wait.as_secs()
+        );
+        let problem = Problem::new(Severity::Warning, Kind::CompactionStopped, message, &advice);
+        let alarm = self.alarms.entry(name.clone());
+        let alarm = alarm.or_insert_with(|| self.parts.problems.alarm());
+        alarm.raise(problem.in_partition(name));
     }
 
-    fn publish_uncleanable(&self) {
+    fn report_if_disabled(&mut self) {
+        let is_disabled = !self.parts.settings.enabled || self.parts.settings.threads == 0;
+        self.disabled.set(is_disabled.then(|| {
+            let message =
+                "the log cleaner is disabled, so compacted topics keep growing".to_owned();
+            let advice = "set log.cleaner.enable=true, and log.cleaner.threads to at least 1";
+            Problem::new(Severity::Notice, Kind::CompactionStopped, message, advice)
+                .about("settings")
+        }));
+    }
+
+    fn publish_uncleanable(&mut self) {
+        self.alarms.retain(|name, _| self.schedule.is_failing(name));
         let (count, bytes) = self.schedule.uncleanable();
         let metrics = &self.parts.metrics;
         let count = i64::try_from(count).unwrap_or(i64::MAX);
@@ -335,6 +368,7 @@ impl CleanerActor {
     /// pool, once its current cleanings have stopped.
     fn apply_settings(&mut self, settings: CleanerSettings, ctx: &mut Context<Self>) {
         let before = std::mem::replace(&mut self.parts.settings, settings);
+        self.report_if_disabled();
         let settings = &self.parts.settings;
         let rate = settings.bytes_per_second_max;
         let same_pool = CleanerSettings {
@@ -389,6 +423,7 @@ impl Actor for CleanerActor {
         if !self.parts.settings.enabled {
             log::warn!("log.cleaner.enable=false: compacted topics are not compacted and grow");
         }
+        self.report_if_disabled();
         self.arm(ctx);
     }
 }

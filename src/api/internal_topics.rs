@@ -7,23 +7,39 @@ use super::gateway::{ControllerClient, Gateway};
 use milena_metadata::controller::{NewTopic, Reply, Request};
 use milena_metadata::{ConfigTables, EffectiveConfig, Image, Refusal, internal_topics};
 use milena_settings::key;
+use milena_wire::model::health::{Kind, Problem, Severity};
 use milena_wire::model::{SHARE_GROUP_STATE, TRANSACTION_STATE};
 
 /// How long a request waits for the topic to be created.
 const CREATION_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a failed creation is a problem. Clients retry sooner.
+const PROBLEM_DURATION: Duration = Duration::from_secs(15);
 
-/// Creates the topic if it is missing. A failure is logged; the client then sees
+/// Creates the topic if it is missing. A failure is reported; the client then sees
 /// COORDINATOR_NOT_AVAILABLE and retries.
 pub(super) async fn ensure_exists(gateway: &Gateway, topic: &str) {
     if gateway.image.load().topic(topic).is_some() {
         return;
     }
     let definition = definition(topic, &gateway.config.tables, &gateway.image.load());
-    if let Err(error) = create(&*gateway.controller, definition).await {
-        gateway.warnings.warn(format_args!(
-            "no coordinator is available because {topic} could not be created: {error}"
-        ));
-    }
+    let Err(error) = create(&*gateway.controller, definition).await else {
+        return;
+    };
+    let message =
+        format!("no coordinator is available because {topic} could not be created: {error}");
+    gateway.warnings.warn(format_args!("{message}"));
+    let advice = format!(
+        "start the missing brokers, or lower {}",
+        internal_topics::factor_key(topic)
+    );
+    let problem = Problem::new(
+        Severity::Critical,
+        Kind::CoordinatorUnavailable,
+        message,
+        &advice,
+    );
+    let problems = gateway.data.router.problems();
+    problems.raise_for(PROBLEM_DURATION, problem.about(topic));
 }
 
 /// Creates the topic. On success, including a concurrent creation, the topic and its shards exist.

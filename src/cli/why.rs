@@ -2,19 +2,22 @@
 
 use std::fmt::Write as _;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use chrono::{DateTime, SecondsFormat};
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
 use super::groups::lag::GroupLag;
-use super::session::{self, SessionArguments};
+use super::session::{self, Session, SessionArguments};
 use milena_client::ClientError;
+use milena_wire::model::health::Severity;
 use milena_wire::model::{Explained, Explanation, Timestamp};
 
 /// The timeout of each lookup for a group's lag. It is short because the user is diagnosing
 /// something that already hangs.
 const TIMEOUT_MS: u32 = 10_000;
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The arguments of `milena why`.
 #[derive(Debug, Args)]
@@ -64,6 +67,10 @@ pub(super) fn run(arguments: &WhyArguments) -> ExitCode {
             Subject::Partition { partition } => partition.clone(),
             Subject::Transaction { id } => Explained::TransactionalId(id.clone()),
         };
+        // The explanation of a partition contains the problems of its replicas.
+        if !matches!(explained, Explained::Partition(..)) {
+            note_critical_problems(session).await;
+        }
         let explanation = session.admin.explain(explained).await?;
         let mut json = to_json(&explanation);
         if !session.is_json() {
@@ -85,6 +92,19 @@ pub(super) fn run(arguments: &WhyArguments) -> ExitCode {
         }
         Ok(())
     })
+}
+
+/// Prints the problems that affect clients, if the user may see them. They can also be the reason
+/// why no coordinator responds.
+async fn note_critical_problems(session: &Session) {
+    let health = tokio::time::timeout(HEALTH_TIMEOUT, session.admin.cluster_health()).await;
+    let problems = health.into_iter().flatten().flat_map(|it| it.problems);
+    for problem in problems.filter(|it| it.severity == Severity::Critical) {
+        session.note(&format!(
+            "the cluster has a problem [{}]: {}",
+            problem.kind, problem.message
+        ));
+    }
 }
 
 fn lag_text(lag: &Result<GroupLag, ClientError>) -> String {

@@ -13,7 +13,7 @@ use crate::params::link;
 use crate::widgets::{self, Tone, badge};
 use milena_wire::CollectTree as _;
 use milena_wire::model::health::{Kind, Problem, Severity};
-use milena_wire::model::{BrokerId, is_internal, shown};
+use milena_wire::model::{BrokerId, Timestamp, is_internal, shown};
 
 const EXAMPLES_MAX: usize = 5;
 const SENTENCE_CHARS_MAX: usize = 2_000;
@@ -41,6 +41,8 @@ pub(crate) struct Finding {
     tone: Tone,
     text: String,
     advice: String,
+    since: Option<Timestamp>,
+    runbook: String,
     /// The labels and targets of the links that explain it.
     links: Vec<(String, String)>,
 }
@@ -51,6 +53,8 @@ impl Finding {
             tone,
             text,
             advice: String::new(),
+            since: None,
+            runbook: String::new(),
             links,
         }
     }
@@ -71,6 +75,8 @@ impl Finding {
         });
         Finding {
             advice: problem.advice.clone(),
+            since: problem.since,
+            runbook: problem.runbook.clone(),
             ..Finding::new(
                 tone(problem.severity),
                 problem.message.clone(),
@@ -170,6 +176,10 @@ impl Cause {
                     @for (index, part) in advice.to_string().split('`').enumerate() {
                         @if index % 2 == 0 { (part) } @else { code { (part) } }
                     }
+                } }
+                @if !self.finding.runbook.is_empty() { div.muted {
+                    @if let Some(since) = self.finding.since { "Since " (since.to_utc_text()) ". " }
+                    "Runbook: " code { (shown(&self.finding.runbook)) }
                 } }
                 @if !self.consequences.is_empty() { ul.consequences aria-label="Consequences" {
                     @for finding in &self.consequences { li class=(finding.tone.class()) { (finding.render()) } }

@@ -1,8 +1,9 @@
 //! Decides whether a cluster is healthy, and which of its nodes are safe to stop.
 //!
-//! [`assess`] is the only source of these verdicts: `milena cluster health`, the web console and the
-//! HTTP health routes all show its result. Invariant: on a stale view, the cluster is never healthy
-//! and no node is safe to stop.
+//! [`assess`] is the only source of these verdicts. It combines the problems that the nodes have raised
+//! with those that follow from the metadata. Invariants: on a stale view, the cluster is never healthy
+//! and no node is safe to stop. A raised problem never blocks a restart, unless it says that the
+//! restart would fail.
 
 mod nodes;
 mod partitions;
@@ -13,6 +14,7 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+pub use self::nodes::own_problems;
 use self::partitions::PartitionCounts;
 pub use self::status::{
     BrokerStatus, DirectoryState, DirectoryStatus, QuorumFacts, ReplicaStatus, Staleness,
@@ -21,7 +23,7 @@ pub use self::status::{
 use super::config_layers::ConfigTables;
 use super::image::Image;
 use milena_wire::model::BrokerId;
-use milena_wire::model::health::{ClusterHealth, Kind, NodeHealth, Problem, Severity};
+use milena_wire::model::health::{ClusterHealth, Kind, NodeHealth, Problem};
 
 /// The inputs of a health check.
 pub struct Facts<'a> {
@@ -33,11 +35,18 @@ pub struct Facts<'a> {
     pub quorum: &'a QuorumFacts,
     /// The status of each broker that has responded.
     pub brokers: &'a BTreeMap<BrokerId, BrokerStatus>,
+    /// The problems of each dedicated controller that has responded.
+    pub controllers: &'a BTreeMap<BrokerId, Vec<Problem>>,
     /// Returns the `min.insync.replicas` of a topic.
     pub min_isr: &'a dyn Fn(&str) -> usize,
 }
 
 impl Facts<'_> {
+    /// Returns the results of the brokers' last periodic checks.
+    fn recorded(&self) -> impl Iterator<Item = &Problem> {
+        self.brokers.values().flat_map(|status| &status.recorded)
+    }
+
     /// Whether this is an unfenced broker that has responded. The ISRs still list a broker that has
     /// failed until the controller fences it.
     fn is_broker_online(&self, id: BrokerId) -> bool {
@@ -65,20 +74,25 @@ impl Facts<'_> {
 /// Returns the health of the cluster.
 pub fn assess(facts: &Facts<'_>) -> ClusterHealth {
     let counts = PartitionCounts::of(facts);
-    let stale = facts.quorum.staleness(facts.image).map(|staleness| {
-        let message = staleness.describe(facts.node);
-        Problem::new(
-            Severity::Critical,
-            Kind::StaleView,
-            message,
-            staleness.advice(),
-        )
-    });
+    let stale = facts
+        .quorum
+        .staleness(facts.image)
+        .map(|it| it.problem(facts.node));
+    let mut problems: Vec<Problem> = stale.iter().cloned().collect();
+    problems.extend(nodes::problems(facts));
+    problems.extend(counts.problems());
+    problems.extend(settings::problems(facts));
+    problems.sort_by_key(|problem| problem.severity);
+    for problem in &mut problems {
+        let earlier = facts.recorded().filter(|it| it.is_same(problem));
+        problem.since = earlier.filter_map(|it| it.since).chain(problem.since).min();
+    }
     let voters = facts.quorum.voters.keys();
     let ids: BTreeSet<BrokerId> = voters.chain(facts.image.brokers.keys()).copied().collect();
     let node = |id| {
         let is_broker = facts.image.brokers.contains_key(&id);
         let replicas = counts.by_broker.get(&id).cloned().unwrap_or_default();
+        let prevents_start = |it: &&Problem| it.is(Kind::RestartWouldFail) && it.node == Some(id);
         NodeHealth {
             id,
             is_broker,
@@ -95,15 +109,11 @@ pub fn assess(facts: &Facts<'_>) -> ClusterHealth {
                 None => nodes::quorum_blocker(facts, id)
                     .into_iter()
                     .chain(replicas.stop_blockers())
+                    .chain(problems.iter().filter(prevents_start).cloned())
                     .collect(),
             },
         }
     };
-    let mut problems: Vec<Problem> = stale.iter().cloned().collect();
-    problems.extend(nodes::problems(facts));
-    problems.extend(counts.problems());
-    problems.extend(settings::problems(facts));
-    problems.sort_by_key(|problem| problem.severity);
     ClusterHealth {
         reported_by: facts.node,
         is_stale: stale.is_some(),

@@ -41,12 +41,16 @@ pub fn names(image: &Image) -> impl Iterator<Item = &'static str> + use<> {
 
 /// Returns the replication factor of an internal topic in a cluster with this many brokers.
 pub fn replication_factor(tables: &ConfigTables, topic: &str, brokers: usize) -> usize {
-    let key = match topic {
+    configured(tables, factor_key(topic)).unwrap_or(brokers.clamp(1, REPLICAS))
+}
+
+/// Returns the key that sets the replication factor of an internal topic.
+pub fn factor_key(topic: &str) -> &'static str {
+    match topic {
         TRANSACTION_STATE => "transaction.state.log.replication.factor",
         SHARE_GROUP_STATE => "share.coordinator.state.topic.replication.factor",
         _ => "offsets.topic.replication.factor",
-    };
-    configured(tables, key).unwrap_or(brokers.clamp(1, REPLICAS))
+    }
 }
 
 /// Returns the `min.insync.replicas` of an internal topic with this replication factor, or `None`

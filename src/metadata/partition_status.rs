@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use super::health::{BrokerStatus, DirectoryState};
 use super::image::{Image, PartitionImage, TopicImage};
 use super::partition_history::{Brokers, Listed};
+use milena_wire::model::health::Kind;
 use milena_wire::model::{BrokerId, shown};
 
 /// The status of each broker that has responded, or `None` if the brokers were not queried.
@@ -123,7 +124,16 @@ pub fn describe_status(
         sentence +=
             &format!("; reassignment in progress: adding [{adding}], removing [{removing}]");
     }
-    let advice = advice(partition, &faults, topic, index);
+    let mut advice = advice(partition, &faults, topic, index);
+    let raised = statuses
+        .into_iter()
+        .flatten()
+        .flat_map(|(_, it)| &it.problems);
+    // The explanation has a part of its own for tiered storage.
+    for problem in raised.filter(|it| !it.is(Kind::ObjectStore) && !it.is(Kind::UploadsStalled)) {
+        sentence += &format!("; {}", problem.message);
+        advice.get_or_insert_with(|| problem.advice.clone());
+    }
     Some((sentence, advice))
 }
 

@@ -14,9 +14,11 @@ mod health_routes;
 mod kafka_families;
 mod lag;
 mod lag_monitor;
+mod log_watch;
 mod partition_families;
 mod peers;
 mod port;
+mod problem_table;
 mod rates;
 mod reports;
 mod routes;
@@ -26,7 +28,7 @@ mod voter_check;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::rc::Rc;
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::Duration;
 
 use actix::{Recipient, WeakRecipient};
@@ -41,6 +43,7 @@ pub(crate) use self::health::{Health, Stage};
 use self::lag_monitor::{LagMonitor, LagParts};
 pub(crate) use self::peers::Peers;
 pub(crate) use self::port::HttpPort;
+use self::problem_table::ProblemTable;
 use self::reports::status;
 pub(crate) use self::reports::{ClusterReports, Query, Report, Reporter};
 use self::routes::BrokerSite;
@@ -54,6 +57,7 @@ use milena_api::client_metrics::ClientMetrics;
 use milena_api::registry_link::RegistryLink;
 use milena_api::sasl::TokenKeys;
 use milena_config::ServerConfig;
+use milena_metadata::health::DirectoryStatus;
 use milena_metadata::{ConfigTables, Image};
 use milena_net::http::{self, ServerOptions};
 use milena_net::{Network, Shutdown};
@@ -89,6 +93,8 @@ pub(crate) struct BrokerView {
     pub(crate) clock: Clock,
     /// The OAUTHBEARER keys of each listener that accepts tokens.
     pub(crate) token_keys: OnceLock<BTreeMap<String, Arc<TokenKeys>>>,
+    /// The last status of each directory, which stands in while its disk is slow to respond.
+    pub(crate) directories: Mutex<Vec<DirectoryStatus>>,
     pub(crate) peers: Peers,
     pub(crate) registry: Option<Arc<RegistryLink>>,
     /// The runtime statistics of each data thread, once it runs.
@@ -103,6 +109,7 @@ pub(crate) struct Monitoring {
     pub(crate) reporter: Reporter,
     shutdown: Shutdown,
     server_task: Option<JoinHandle<()>>,
+    table_task: Option<JoinHandle<()>>,
     /// Measures the lag of groups, and collects the status of other brokers.
     watch_task: Option<JoinHandle<()>>,
     /// Held until that task starts.
@@ -120,11 +127,21 @@ impl Monitoring {
     ) -> Monitoring {
         let health = Arc::<Health>::default();
         let (collector, collections) = mpsc::channel(status::COLLECTIONS_MAX);
+        let table = ProblemTable::new(config.node.id, clock, metrics.problems.clone());
+        let reporter = Reporter::new(
+            Arc::clone(&health),
+            metrics.clone(),
+            table,
+            collector,
+            has_threads,
+        );
+        let shutdown = Shutdown::new();
         let mut monitoring = Monitoring {
-            reporter: Reporter::new(Arc::clone(&health), metrics.clone(), collector, has_threads),
+            table_task: Some(spawn_until(&shutdown, problem_table::run(reporter.clone()))),
+            reporter,
             health,
             address: Arc::default(),
-            shutdown: Shutdown::new(),
+            shutdown,
             server_task: None,
             watch_task: None,
             collections: Some(collections),
@@ -171,7 +188,6 @@ impl Monitoring {
             wanted.notified().await;
             LagMonitor::new(view, reporter, parts).run().await;
         };
-        let shutdown = self.shutdown.clone();
         let reporter = self.reporter.clone();
         let collections = self.collections.take();
         let collect = async move {
@@ -179,12 +195,8 @@ impl Monitoring {
                 status::run_collector(reporter, collections).await;
             }
         };
-        self.watch_task = Some(milena_net::spawn(async move {
-            tokio::select! {
-                biased;
-                () = shutdown.begun() => {}
-                _ = async { tokio::join!(measure, collect) } => {}
-            }
+        self.watch_task = Some(spawn_until(&self.shutdown, async {
+            tokio::join!(measure, collect);
         }));
     }
 
@@ -198,9 +210,13 @@ impl Monitoring {
     /// Closes the port and releases the references to the broker.
     pub(crate) async fn close(&mut self) {
         self.shutdown.begin();
-        for task in [self.server_task.take(), self.watch_task.take()]
-            .into_iter()
-            .flatten()
+        for task in [
+            self.server_task.take(),
+            self.table_task.take(),
+            self.watch_task.take(),
+        ]
+        .into_iter()
+        .flatten()
         {
             // A task that panicked has released its references too.
             let _ = task.await;
@@ -215,6 +231,22 @@ impl Drop for Monitoring {
         self.shutdown.begin();
         self.reporter.view.store(None);
     }
+}
+
+/// Runs a task until `shutdown` begins.
+pub(crate) fn spawn_until(
+    shutdown: &Shutdown,
+    task: impl Future<Output = ()> + 'static,
+) -> JoinHandle<()> {
+    let shutdown = shutdown.clone();
+    let task = Box::pin(task);
+    milena_net::spawn(async move {
+        tokio::select! {
+            biased;
+            () = shutdown.begun() => {}
+            () = task => {}
+        }
+    })
 }
 
 async fn serve(port: HttpPort, site: BrokerSite, shutdown: Shutdown) {

@@ -32,6 +32,7 @@ pub struct Metrics {
     pub requests: RequestMetrics,
     actor_panics: Family<ReasonLabel, Counter>,
     waiting_moves: Family<ReasonLabel, Gauge>,
+    certificate_expiry: Family<[(&'static str, String); 1], Gauge>,
     /// Connection counts and traffic.
     pub connections: ConnectionMetrics,
     /// Client quota throttling.
@@ -86,6 +87,10 @@ pub struct Metrics {
 
 impl Default for Metrics {
     fn default() -> Metrics {
+        let problems = Problems::default();
+        let tier = TierMetrics::default();
+        let checked = tier.clone();
+        problems.add_check("tier", move || checked.problems());
         Metrics {
             requests: RequestMetrics::default(),
             actor_panics: Family::default(),
@@ -107,11 +112,12 @@ impl Default for Metrics {
             group_records_skipped: Counter::default(),
             unclean_elections: Counter::default(),
             waiting_moves: Family::default(),
+            certificate_expiry: Family::default(),
             cleaner: CleanerMetrics::default(),
             replication: ReplicationMetrics::default(),
-            tier: TierMetrics::default(),
+            tier,
             memory: MemoryMetrics::default(),
-            problems: Problems::default(),
+            problems,
         }
     }
 }
@@ -141,6 +147,13 @@ impl Metrics {
         self.waiting_moves.get_or_create(&label).set(moves);
     }
 
+    /// Sets the time, in seconds since 1970, at which the first certificate of a listener expires.
+    #[doc(hidden)]
+    pub fn set_certificate_expiry(&self, listener: &str, seconds: i64) {
+        let label = [("listener", listener.to_owned())];
+        self.certificate_expiry.get_or_create(&label).set(seconds);
+    }
+
     /// Encodes all metrics in the OpenMetrics text format.
     pub fn encode_text(&self) -> String {
         let mut registry = Registry::with_prefix("milena");
@@ -164,6 +177,12 @@ impl Metrics {
             "rebalance_moves_waiting",
             "Moves of the rebalance that make no progress; 0 except on the active controller",
             self.waiting_moves.clone(),
+        );
+        registry.register_with_unit(
+            "certificate_expiry_timestamp",
+            "When a listener's certificate, or the first of its issuers, expires",
+            Unit::Seconds,
+            self.certificate_expiry.clone(),
         );
         let mut text = String::new();
         match encode(&mut text, &registry) {

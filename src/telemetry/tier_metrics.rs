@@ -1,14 +1,18 @@
 //! Tiered storage metrics (the `Remote*` part of Kafka's `BrokerTopicMetrics`), and the current
-//! failures that `milena why partition` reports.
+//! failures for the table of problems and `milena why partition`.
 //!
 //! Part of [`Metrics`](super::metrics::Metrics). Updates happen once per object or chunk, so one
 //! lock guards everything. The totals of the counters never decrease, even when a topic is deleted.
+
+mod outage;
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
+use self::outage::Outage;
 use super::exposition::{Exposition, Kind, labels};
+use milena_wire::model::health::Problem;
 use milena_wire::model::{Timestamp, TopicPartition};
 
 /// A counter of tiered storage.
@@ -118,6 +122,7 @@ pub struct TierStatus {
     oldest_pending: Option<Timestamp>,
     /// The error of each operation whose last attempt failed.
     pub failures: BTreeMap<TierOperation, String>,
+    outages: BTreeMap<TierOperation, Outage>,
 }
 
 impl TierStatus {
@@ -201,6 +206,27 @@ impl TierMetrics {
     pub fn status(&self, name: &TopicPartition) -> Option<TierStatus> {
         let status = lock(&self.0).partitions.get(name)?.upgrade()?;
         Some(lock(&status).clone())
+    }
+
+    /// Returns a problem for each operation that keeps failing in a partition.
+    pub(super) fn problems(&self) -> Vec<Problem> {
+        let mut problems = Vec::new();
+        for (name, status) in &lock(&self.0).partitions {
+            let Some(status) = status.upgrade() else {
+                continue;
+            };
+            let status = lock(&status);
+            problems.extend(status.failures.iter().filter_map(|(operation, error)| {
+                Some(
+                    status
+                        .outages
+                        .get(operation)?
+                        .problem(error)?
+                        .in_partition(name),
+                )
+            }));
+        }
+        problems
     }
 
     /// Returns a counter's total over all topics.
@@ -302,12 +328,17 @@ impl PartitionTierMetrics {
     pub fn failed(&self, operation: TierOperation, error: &dyn fmt::Display) {
         self.add(operation.errors(), 1);
         let error = error.to_string();
-        lock(&self.status).failures.insert(operation, error);
+        let mut status = lock(&self.status);
+        let outage = Outage::extend(status.outages.get(&operation), operation);
+        status.outages.insert(operation, outage);
+        status.failures.insert(operation, error);
     }
 
     /// Clears the failure of an operation.
     pub fn succeeded(&self, operation: TierOperation) {
-        lock(&self.status).failures.remove(&operation);
+        let mut status = lock(&self.status);
+        status.outages.remove(&operation);
+        status.failures.remove(&operation);
     }
 
     /// Resets the gauges and failures, for example when the broker stops leading the partition.

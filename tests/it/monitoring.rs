@@ -323,7 +323,11 @@ fn assert_queries_find_their_metrics(text: &str) {
                 continue;
             }
             let is_there = text.lines().any(|line| {
-                let rest = line.strip_prefix(name);
+                // A healthy node declares this family without a series.
+                let declaration = line
+                    .strip_prefix("# TYPE ")
+                    .filter(|_| name == "milena_problem");
+                let rest = declaration.unwrap_or(line).strip_prefix(name);
                 rest.is_some_and(|rest| rest.starts_with(['{', ' ']))
             });
             assert!(is_there, "{name} of {query} is not in\n{text}");

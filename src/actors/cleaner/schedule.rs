@@ -107,6 +107,11 @@ impl Schedule {
         wait
     }
 
+    /// Whether the last scan or cleaning of a log has failed.
+    pub(super) fn is_failing(&self, log: &TopicPartition) -> bool {
+        self.pauses.get(log).is_some_and(|pause| pause.failures > 0)
+    }
+
     /// The number of logs that are being cleaned.
     pub(super) fn busy(&self) -> usize {
         self.in_progress.len()

@@ -26,6 +26,7 @@ use crate::runtime::probe::{self, Point};
 use crate::runtime::unfinished::{Finished, Unfinished, unfinished};
 use milena_metadata::{Delta, Image};
 use milena_wire::CollectTree as _;
+use milena_wire::model::health::{Kind, Problem, Severity};
 use milena_wire::model::{BrokerId, LeaderEpoch, Uuid};
 
 /// How often a host checks for shards that have panicked.
@@ -179,6 +180,20 @@ impl<C: Coordinator> ShardHost<C> {
         Started { keys, loaded }
     }
 
+    /// Raises a problem that lasts while a shard stops again after each restart.
+    fn report_restart(&self) {
+        let message = format!("a coordinator of {} has failed and was restarted", C::TOPIC);
+        let advice = "search the broker's log for `panicked`, and report the fault";
+        let problem = Problem::new(
+            Severity::Critical,
+            Kind::CoordinatorUnavailable,
+            message,
+            advice,
+        );
+        let problems = self.coordinator.partitions().problems();
+        problems.raise_for(2 * RESTART_CHECK_INTERVAL, problem.about(C::TOPIC));
+    }
+
     /// Sends a message to every shard.
     pub(crate) fn broadcast<M>(&self, message: impl Fn() -> M)
     where
@@ -197,6 +212,7 @@ impl<C: Coordinator> Actor for ShardHost<C> {
     fn started(&mut self, ctx: &mut Context<Self>) {
         ctx.run_interval(RESTART_CHECK_INTERVAL, |host, _| {
             if host.running.values().any(|shard| !shard.actor.connected()) {
+                host.report_restart();
                 host.reconcile();
             }
         });

@@ -21,6 +21,8 @@ use crate::runtime::unfinished::{Finished, Unfinished};
 use milena_replication::Acks;
 use milena_storage::AppendError;
 use milena_storage::producer_state::SequenceError;
+use milena_telemetry::problems::Alarm;
+use milena_wire::model::health::{Kind, Problem, Severity};
 use milena_wire::model::{Moment, Offset};
 use milena_wire::record::ValidBatch;
 
@@ -28,6 +30,8 @@ use milena_wire::record::ValidBatch;
 const LOAD_RETRY_BACKOFF: Duration = Duration::from_secs(1);
 /// The backoff for a corrupt log. It is longer because every attempt reads up to the corruption.
 const CORRUPT_LOAD_RETRY_BACKOFF: Duration = Duration::from_secs(60);
+/// A shard that has not served for this long is a problem.
+const LOAD_TIME_MAX: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ShardState {
@@ -122,6 +126,8 @@ pub(crate) struct ShardLog {
     leadership: Leadership,
     partitions: PartitionRouter,
     state: ShardState,
+    /// Raised from the start of a load until one succeeds.
+    alarm: Alarm,
     high_watermark: Offset,
     /// See [`ShardArgs`].
     predecessor: Option<Finished>,
@@ -143,6 +149,7 @@ impl ShardLog {
             },
             log_target,
             leadership: args.leadership,
+            alarm: partitions.problems().alarm(),
             partitions,
             state: ShardState::Loading,
             high_watermark: Offset::ZERO,
@@ -196,6 +203,11 @@ impl ShardLog {
         listener: Recipient<HighWatermarkMoved>,
         markers: Option<Recipient<WriteMarker>>,
     ) -> impl Future<Output = Result<Loaded<R>, LoadError>> + use<R> {
+        if !self.alarm.is_raised() && !self.is_resigned() {
+            let advice =
+                "wait; if every load is slow, check the disk and that the topic is compacted";
+            self.raise(LOAD_TIME_MAX, "is still loading its state", advice);
+        }
         let Leadership { key, epoch } = self.leadership;
         let partitions = self.partitions.clone();
         let predecessor = self.predecessor.take().map(|predecessor| {
@@ -228,7 +240,21 @@ impl ShardLog {
         }
     }
 
+    fn raise(&mut self, delay: Duration, state: &str, advice: &str) {
+        let name = self.name;
+        let message = format!("the coordinator of {name} {state}");
+        let problem = Problem::new(
+            Severity::Critical,
+            Kind::CoordinatorUnavailable,
+            message,
+            advice,
+        );
+        self.alarm
+            .raise_after(delay, problem.about(name.topic).in_partition(name));
+    }
+
     fn start_serving<R>(&mut self, loaded: &Loaded<R>) {
+        self.alarm.clear();
         self.advance_high_watermark(loaded.high_watermark);
         self.state = ShardState::Serving;
         self.first_load = None;
@@ -252,10 +278,15 @@ impl ShardLog {
         }
         self.state = ShardState::Unavailable;
         self.first_load = None;
-        match error {
-            LoadError::Damaged { .. } => CORRUPT_LOAD_RETRY_BACKOFF,
-            LoadError::Absent | LoadError::Read(_) | LoadError::Threads(_) => LOAD_RETRY_BACKOFF,
-        }
+        let (delay, backoff) = match error {
+            LoadError::Damaged { .. } => (Duration::ZERO, CORRUPT_LOAD_RETRY_BACKOFF),
+            LoadError::Absent | LoadError::Read(_) | LoadError::Threads(_) => {
+                (LOAD_TIME_MAX, LOAD_RETRY_BACKOFF)
+            }
+        };
+        let advice = "let another replica lead with `milena brokers start-maintenance --id ID`, and repair this one";
+        self.raise(delay, &format!("cannot load its state: {error}"), advice);
+        backoff
     }
 
     /// Stops serving until the shard has loaded again.
@@ -264,6 +295,7 @@ impl ShardLog {
     }
 
     pub(crate) fn resign(&mut self) {
+        self.alarm.clear();
         self.state = ShardState::Resigned;
         self.first_load = None;
     }

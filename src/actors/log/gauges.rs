@@ -17,6 +17,8 @@ pub struct PartitionGauges {
     high_watermark: AtomicI64,
     last_stable_offset: AtomicI64,
     recovery_point: AtomicI64,
+    /// The offset after the first record of the last hanging transaction that was found, or 0.
+    after_hanging: AtomicI64,
     topic: Arc<TopicCounters>,
     /// Once the log has failed: the gauge that counts the partition as offline.
     counted_offline: OnceLock<Gauge>,
@@ -70,6 +72,17 @@ impl PartitionGauges {
 
     pub fn last_stable_offset(&self) -> Offset {
         Offset(self.last_stable_offset.load(Ordering::Acquire))
+    }
+
+    /// The first offset of a hanging transaction that is still open.
+    pub fn hanging_transaction(&self) -> Option<Offset> {
+        let offset = Offset(self.after_hanging.load(Ordering::Relaxed) - 1);
+        (offset >= self.last_stable_offset().max(Offset::ZERO)).then_some(offset)
+    }
+
+    pub(super) fn set_hanging_transaction(&self, first: Option<Offset>) {
+        let after = first.map_or(0, |offset| offset.0.saturating_add(1));
+        self.after_hanging.store(after, Ordering::Relaxed);
     }
 
     /// Called only by the partition actor.

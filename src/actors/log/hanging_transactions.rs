@@ -27,8 +27,8 @@ impl HangingTransaction {
     }
 
     /// Checks for a transaction that has been idle for more than `idle_ms`, which is `None` on a
-    /// follower.
-    pub(super) fn check(&self, log: &Log, idle_ms: Option<i64>, now: Timestamp) {
+    /// follower. Returns its first offset.
+    pub(super) fn check(&self, log: &Log, idle_ms: Option<i64>, now: Timestamp) -> Option<Offset> {
         let producers = log.producers();
         let found = idle_ms.and_then(|idle_ms| producers.hanging_transaction(now, idle_ms));
         let mut since = self.since.lock().unwrap_or_else(PoisonError::into_inner);
@@ -46,6 +46,7 @@ impl HangingTransaction {
                 now.0.saturating_sub(entry.last_timestamp.0) / 60_000
             );
         }
+        *since
     }
 }
 

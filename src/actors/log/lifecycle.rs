@@ -109,7 +109,7 @@ impl Handler<ApplyRetention> for LogActor {
         let local_retention = self.local_retention.clone();
         self.on_disk_thread(
             move |log| {
-                hanging.check(log, idle_ms, now);
+                gauges.set_hanging_transaction(hanging.check(log, idle_ms, now));
                 log.advance_high_watermark(high_watermark);
                 log.expire_producers(now);
                 let job_end = log.end_of_oldest(SEGMENTS_PER_JOB_MAX);

@@ -32,6 +32,7 @@ use crate::runtime::unfinished::unfinished;
 use milena_metadata::Image;
 use milena_random::SplitMix64;
 use milena_storage::StorageError;
+use milena_telemetry::problems::Problems;
 use milena_tier::reader::TierReader;
 use milena_wire::model::{DirectoryId, LeaderEpoch};
 
@@ -194,6 +195,7 @@ pub struct PartitionRouter {
     pub(super) latest_image: Arc<ArcSwap<Image>>,
     lease: Arc<LeaderLease>,
     tier_reader: Option<TierReader>,
+    problems: Problems,
 }
 
 impl PartitionRouter {
@@ -208,6 +210,7 @@ impl PartitionRouter {
             latest_image,
             lease: Arc::default(),
             tier_reader: None,
+            problems: Problems::default(),
         }
     }
 
@@ -223,6 +226,16 @@ impl PartitionRouter {
             tier_reader,
             ..self
         }
+    }
+
+    /// Sets the table in which callers report that they cannot use a partition.
+    pub fn with_problems(self, problems: Problems) -> PartitionRouter {
+        PartitionRouter { problems, ..self }
+    }
+
+    /// The broker's table of problems.
+    pub fn problems(&self) -> &Problems {
+        &self.problems
     }
 
     /// The reader of the remote tier, if this broker has tiered storage.

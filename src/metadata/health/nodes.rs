@@ -30,44 +30,54 @@ pub(super) fn problems(facts: &Facts<'_>) -> Vec<Problem> {
                 "end it with `milena brokers end-maintenance --id {}`",
                 broker.id
             );
-            problems.push(node_problem(
-                broker.id,
-                Severity::Notice,
-                Kind::Maintenance,
-                message,
-                &advice,
-            ));
+            problems.push(
+                Problem::new(Severity::Notice, Kind::Maintenance, message, &advice).on(broker.id),
+            );
         }
-        problems.extend(status.iter().flat_map(|it| &it.problems).cloned());
-        let directories = status.iter().flat_map(|status| &status.directories);
-        for directory in directories {
-            problems.extend(directory_problem(broker.id, directory));
-            problems.extend(truncation_problem(broker.id, directory));
-        }
+        problems.extend(
+            status
+                .into_iter()
+                .flat_map(|it| own_problems(broker.id, it)),
+        );
     }
+    problems.extend(facts.controllers.values().flatten().cloned());
+    problems.extend(hidden_by_certificates(facts));
     // Only the leader knows the state of the voters.
     if facts.quorum.leader.is_some() {
         let voters = facts.quorum.voters.keys();
         problems.extend(voters.filter(|id| !is_voter_online(facts, **id)).map(|id| {
             let message = format!("voter {id} does not keep up with the metadata quorum");
             let advice = "start the node, or check its metadata disk and its controller listener";
-            node_problem(*id, Severity::Warning, Kind::Quorum, message, advice)
+            Problem::new(Severity::Warning, Kind::Quorum, message, advice).on(*id)
         }));
     }
     problems
 }
 
-fn node_problem(
-    node: BrokerId,
-    severity: Severity,
-    kind: Kind,
-    message: String,
-    advice: &str,
-) -> Problem {
-    Problem {
-        node: Some(node),
-        ..Problem::new(severity, kind, message, advice)
+/// Returns the problems that a node can find without the other nodes.
+pub fn own_problems(node: BrokerId, status: &BrokerStatus) -> Vec<Problem> {
+    let of_directory = |it| [directory_problem(node, it), truncation_problem(node, it)];
+    let directories = status.directories.iter().flat_map(of_directory).flatten();
+    directories.chain(status.problems.iter().cloned()).collect()
+}
+
+/// Returns the certificate problems of nodes that are running, but have not responded. Such a node
+/// accepts no new connection, but a broker that was already connected has recorded the reason.
+fn hidden_by_certificates(facts: &Facts<'_>) -> Vec<Problem> {
+    let is_hidden = |node: BrokerId| match facts.image.brokers.get(&node) {
+        Some(broker) => !broker.fenced && !facts.brokers.contains_key(&node),
+        None => is_voter_online(facts, node) && !facts.controllers.contains_key(&node),
+    };
+    let mut found: Vec<Problem> = Vec::new();
+    for problem in facts.recorded() {
+        if (problem.is(Kind::CertificateInvalid) || problem.is(Kind::RestartWouldFail))
+            && problem.node.is_some_and(is_hidden)
+            && !found.iter().any(|it| it.is_same(problem))
+        {
+            found.push(problem.clone());
+        }
     }
+    found
 }
 
 fn broker_problem(broker: &BrokerImage, status: Option<&BrokerStatus>) -> Option<Problem> {
@@ -99,7 +109,7 @@ fn broker_problem(broker: &BrokerImage, status: Option<&BrokerStatus>) -> Option
         ),
         Some(None) => return None,
     };
-    Some(node_problem(id, severity, kind, message, advice))
+    Some(Problem::new(severity, kind, message, advice).on(id))
 }
 
 fn registry_problem(facts: &Facts<'_>, id: BrokerId) -> Option<Problem> {
@@ -125,13 +135,7 @@ fn registry_problem(facts: &Facts<'_>, id: BrokerId) -> Option<Problem> {
     } else {
         Severity::Notice
     };
-    Some(node_problem(
-        id,
-        severity,
-        Kind::SchemaRegistry,
-        message,
-        advice,
-    ))
+    Some(Problem::new(severity, Kind::SchemaRegistry, message, advice).on(id))
 }
 
 fn directory_problem(broker: BrokerId, directory: &DirectoryStatus) -> Option<Problem> {
@@ -167,7 +171,11 @@ fn directory_problem(broker: BrokerId, directory: &DirectoryStatus) -> Option<Pr
     };
     let path = shown(&directory.path);
     let message = format!("directory {path} of broker {broker} {state}");
-    Some(node_problem(broker, severity, kind, message, advice))
+    Some(
+        Problem::new(severity, kind, message, advice)
+            .on(broker)
+            .about(path),
+    )
 }
 
 fn truncation_problem(broker: BrokerId, directory: &DirectoryStatus) -> Option<Problem> {
@@ -179,13 +187,9 @@ fn truncation_problem(broker: BrokerId, directory: &DirectoryStatus) -> Option<P
     );
     let advice = "`milena log-dirs --list-strays` shows their paths; read them with `milena dump-log --output json PATH` before they expire, then delete them with `milena log-dirs --remove-strays --path PATH`";
     (count > 0).then(|| {
-        node_problem(
-            broker,
-            Severity::Warning,
-            Kind::RecordsTruncated,
-            message,
-            advice,
-        )
+        Problem::new(Severity::Warning, Kind::RecordsTruncated, message, advice)
+            .on(broker)
+            .about(path)
     })
 }
 

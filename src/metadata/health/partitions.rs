@@ -8,8 +8,6 @@ use crate::image::PartitionImage;
 use milena_wire::model::BrokerId;
 use milena_wire::model::health::{Kind, Problem, Severity};
 
-/// The number of partitions that a problem names.
-const EXAMPLES_MAX: usize = 5;
 const EXPLAIN: &str = "`milena why partition TOPIC-N` shows the cause";
 const WAIT: &str = "wait until the other replicas are in sync, fetch from their leaders, and have disks that accept writes";
 
@@ -26,7 +24,7 @@ pub(super) struct Affected {
 impl Affected {
     fn add(&mut self, (topic, index): Name<'_>) {
         self.count += 1;
-        if self.examples.len() < EXAMPLES_MAX {
+        if self.examples.len() < Problem::PARTITIONS_MAX {
             self.examples.push(format!("{topic}-{index}"));
         }
     }

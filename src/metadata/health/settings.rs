@@ -9,17 +9,16 @@ use milena_wire::model::health::{Kind, Problem, Severity};
 use milena_wire::model::operations::Goal;
 
 pub(super) fn problems(facts: &Facts<'_>) -> Vec<Problem> {
-    // Its advice replaces that for the internal topics, which the controller raises too.
-    let weaknesses = match pending_replicas(facts.image) {
-        Some(pending) => vec![pending],
-        None => Vec::from_iter(
-            internal_topics::names(facts.image).filter_map(|name| weakness(facts, name)),
-        ),
-    };
-    let problems = weaknesses.into_iter().map(|(message, advice)| {
+    let problem = |(message, advice): (String, String)| {
         Problem::new(Severity::Warning, Kind::WeakSettings, message, &advice)
-    });
-    problems.collect()
+    };
+    // Its advice replaces that for the internal topics, which the controller raises too.
+    if let Some(pending) = pending_replicas(facts.image) {
+        return vec![problem(pending)];
+    }
+    internal_topics::names(facts.image)
+        .filter_map(|name| Some(problem(weakness(facts, name)?).about(name)))
+        .collect()
 }
 
 /// Describes the topics that have yet to regain their replication factor after a restore.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::image::Image;
-use milena_wire::model::health::Problem;
+use milena_wire::model::health::{Kind, Problem, Severity};
 use milena_wire::model::{BrokerId, Offset};
 
 /// The state of the metadata quorum according to its leader.
@@ -62,6 +62,16 @@ impl Staleness {
         format!("the view of node {node} is stale, because {cause}")
     }
 
+    /// Returns the problem of `node`.
+    pub fn problem(self, node: BrokerId) -> Problem {
+        Problem::new(
+            Severity::Critical,
+            Kind::StaleView,
+            self.describe(node),
+            self.advice(),
+        )
+    }
+
     /// Returns the action that ends the staleness.
     pub fn advice(self) -> &'static str {
         match self {
@@ -92,8 +102,10 @@ pub struct BrokerStatus {
     /// limited.
     #[serde(rename = "unopened")]
     pub offline_logs: BTreeMap<String, Vec<i32>>,
-    /// Its table of problems.
+    /// The problems that its components have raised, in the requested partition if there is one.
     pub problems: Vec<Problem>,
+    /// The result of its last periodic check, which can cover the whole cluster.
+    pub recorded: Vec<Problem>,
 }
 
 impl BrokerStatus {

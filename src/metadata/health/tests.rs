@@ -5,7 +5,8 @@ use expect_test::expect;
 use super::*;
 use crate::MetadataRecord;
 use crate::partition_status::describe_status;
-use milena_wire::model::{DirectoryId, LOST_DIRECTORY, Offset, Uuid};
+use milena_wire::model::health::Severity;
+use milena_wire::model::{DirectoryId, LOST_DIRECTORY, Offset, Timestamp, Uuid};
 
 const TOPIC: Uuid = Uuid([7; 16]);
 
@@ -98,6 +99,7 @@ impl Cluster {
             tables: &ConfigTables::default(),
             quorum: &self.quorum,
             brokers: &self.brokers,
+            controllers: &BTreeMap::new(),
             min_isr: &|_| 2,
         })
     }
@@ -155,14 +157,17 @@ fn partition_problems_are_counted_and_ordered_by_severity() {
         critical [offline]: 1 partition without a leader
           including: t-2
           advice: `milena why partition TOPIC-N` shows the cause
+          runbook: docs/operations/runbooks.md#a-partition-is-offline
 
         critical [under-min-isr]: 1 partition with fewer than min.insync.replicas in sync; writes with acks=all are rejected
           including: t-1
           advice: `milena why partition TOPIC-N` shows the cause
+          runbook: docs/operations/runbooks.md#a-replica-is-out-of-sync
 
         warning [under-replicated]: 2 partitions with a replica outside the ISR
           including: t-0, t-1
           advice: `milena why partition TOPIC-N` shows the cause
+          runbook: docs/operations/runbooks.md#a-replica-is-out-of-sync
     "#]]
     .assert_eq(&cluster.health().to_string());
     assert_eq!(
@@ -394,6 +399,7 @@ fn internal_topics_that_are_weaker_than_those_of_a_new_cluster_are_a_problem() {
             .collect();
         cluster.image = Image::of_records(&renamed);
         let health = assess(&Facts {
+            controllers: &BTreeMap::new(),
             node: BrokerId(1),
             image: &cluster.image,
             tables: &ConfigTables::default(),
@@ -422,4 +428,56 @@ fn a_registry_outage_is_a_problem_but_a_rolling_start_is_not() {
     assert!(!cluster.health().is_healthy());
     cluster.status(3).registry = Some(Ok(()));
     assert!(cluster.problems().is_empty());
+}
+
+fn raised(kind: Kind, node: i32) -> Problem {
+    Problem::new(Severity::Critical, kind, "it fails".to_owned(), "fix it").on(BrokerId(node))
+}
+
+#[test]
+fn a_raised_problem_blocks_only_a_restart_that_would_fail() {
+    let mut cluster = Cluster::new(&[(ALL, ALL)]);
+    cluster.status(1).problems = vec![raised(Kind::ObjectStore, 1)];
+    cluster.status(2).problems = vec![raised(Kind::RestartWouldFail, 2)];
+    assert_eq!(cluster.problems(), ["object-store", "restart-would-fail"]);
+    assert_eq!(cluster.blockers(), ["", "restart-would-fail", ""]);
+}
+
+#[test]
+fn another_broker_reports_the_certificate_of_one_that_accepts_no_connection() {
+    let mut cluster = Cluster::new(&[]);
+    for id in [1, 2] {
+        cluster.status(id).recorded = vec![raised(Kind::RestartWouldFail, 3)];
+    }
+    assert!(
+        cluster.health().is_healthy(),
+        "the broker itself knows better"
+    );
+    cluster.brokers.remove(&BrokerId(3));
+    assert_eq!(
+        cluster.problems(),
+        ["broker-unresponsive", "restart-would-fail"]
+    );
+}
+
+#[test]
+fn a_problem_starts_when_the_first_broker_recorded_it() {
+    let mut cluster = Cluster::new(&[(ALL, &[1, 2])]);
+    let problem = cluster.health().problems.remove(0);
+    assert_eq!(problem.since, None);
+    for (id, time) in [(1, 20), (2, 10)] {
+        let since = Some(Timestamp(time));
+        cluster.status(id).recorded = vec![Problem {
+            since,
+            ..problem.clone()
+        }];
+    }
+    assert_eq!(cluster.health().problems[0].since, Some(Timestamp(10)));
+}
+
+#[test]
+fn the_explanation_of_a_partition_has_its_raised_problems() {
+    let mut cluster = Cluster::new(&[(ALL, ALL)]);
+    cluster.status(2).problems = vec![raised(Kind::CompactionStopped, 2)];
+    assert!(cluster.explain().ends_with("; it fails\nfix it\n"));
 }

@@ -63,6 +63,8 @@ pub(super) struct State {
     pub(super) rejections: Rejections,
     pub(super) feature_reports: FeatureReports,
     pub(super) stalled: StalledDirectories,
+    /// The response to a request for this node's problems.
+    pub(super) problems: Vec<u8>,
     /// Whether the other voters form a majority without this node.
     is_dispensable: bool,
 }
@@ -233,6 +235,11 @@ impl QuorumNode {
     /// Sets the stall state on which heartbeats and `Self::withdrawal` depend.
     pub fn set_stalled_directories(&self, stalled: StalledDirectories) {
         self.state().stalled = stalled;
+    }
+
+    /// Sets the encoded problems that other nodes can request.
+    pub fn set_problems(&self, problems: Vec<u8>) {
+        self.state().problems = problems;
     }
 
     /// Records that the metadata log is open and empty.

@@ -35,11 +35,13 @@ pub(super) enum RequestKind {
     Features,
     /// Returns the node's version as text.
     Version,
+    /// Returns the problems of a dedicated controller as JSON.
+    Problems,
 }
 
 impl RequestKind {
     /// All kinds, indexed by their number on the wire.
-    const ALL: [RequestKind; 9] = [
+    const ALL: [RequestKind; 10] = [
         RequestKind::Introduce,
         RequestKind::Raft,
         RequestKind::Controller,
@@ -49,6 +51,7 @@ impl RequestKind {
         RequestKind::ObserverPoll,
         RequestKind::Features,
         RequestKind::Version,
+        RequestKind::Problems,
     ];
 }
 
@@ -72,7 +75,8 @@ impl Purpose {
             RequestKind::Introduce
             | RequestKind::Describe
             | RequestKind::Features
-            | RequestKind::Version => Purpose::Votes,
+            | RequestKind::Version
+            | RequestKind::Problems => Purpose::Votes,
             RequestKind::Raft if bytes <= SMALL_BYTES_MAX => Purpose::Votes,
             RequestKind::Raft => Purpose::LargeEntries,
             RequestKind::Controller | RequestKind::Membership => Purpose::Changes,

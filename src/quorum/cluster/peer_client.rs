@@ -142,23 +142,47 @@ impl QuorumNode {
         brokers: &[BrokerId],
         limit: Duration,
     ) -> NodeVersions {
-        let mut requests = JoinSet::new();
-        for (id, address) in self.quorum_status().await.addresses {
-            if !address.is_empty() && !brokers.contains(&id) {
-                let node = Arc::clone(&self);
-                requests.spawn_local(async move { (id, node.version_of(id, limit).await) });
-            }
-        }
-        requests.join_all().await.into_iter().collect_tree()
-    }
-
-    async fn version_of(&self, node: BrokerId, limit: Duration) -> Option<String> {
-        let request = self.send_request(node, RequestKind::Version, Bytes::new());
-        match tokio::time::timeout(limit, request).await.ok()? {
+        let version = |response: Option<Result<Bytes, PeerError>>| match response? {
             Ok(text) => String::from_utf8(text.into()).ok(),
             Err(PeerError::Unsupported(_)) => Some(release::UNREPORTED.to_owned()),
             Err(_) => None,
+        };
+        let responses = self.query_controllers(RequestKind::Version, brokers, limit);
+        let responses = responses.await.into_iter();
+        responses.map(|(id, it)| (id, version(it))).collect_tree()
+    }
+
+    /// Returns the encoded problems of the controllers that respond and are not among `excluded`.
+    pub async fn controller_problems(
+        self: Arc<Self>,
+        excluded: &[BrokerId],
+        limit: Duration,
+    ) -> Vec<(BrokerId, Bytes)> {
+        let responses = self.query_controllers(RequestKind::Problems, excluded, limit);
+        let responses = responses.await.into_iter();
+        responses
+            .filter_map(|(id, it)| Some((id, it?.ok()?)))
+            .collect()
+    }
+
+    /// Sends a request to the controllers that are not `excluded`. `None` stands for a timeout.
+    async fn query_controllers(
+        self: Arc<Self>,
+        kind: RequestKind,
+        excluded: &[BrokerId],
+        limit: Duration,
+    ) -> Vec<(BrokerId, Option<Result<Bytes, PeerError>>)> {
+        let mut requests = JoinSet::new();
+        for (id, address) in self.quorum_status().await.addresses {
+            if !address.is_empty() && !excluded.contains(&id) {
+                let node = Arc::clone(&self);
+                requests.spawn_local(async move {
+                    let request = node.send_request(id, kind, Bytes::new());
+                    (id, tokio::time::timeout(limit, request).await.ok())
+                });
+            }
         }
+        requests.join_all().await
     }
 
     /// Whether this node is the leader of a quorum whose majority has stopped responding.

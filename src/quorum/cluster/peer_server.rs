@@ -170,6 +170,7 @@ impl QuorumNode {
                     .await
             }
             RequestKind::Version => Ok(release::description().into()),
+            RequestKind::Problems => Ok(self.state().problems.clone()),
             RequestKind::Features => {
                 let recorded = self.state().feature_reports.record(&sender, &bytes);
                 recorded.map(|()| Vec::new()).map_err(invalid)

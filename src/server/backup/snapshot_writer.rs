@@ -15,6 +15,7 @@ use arc_swap::ArcSwap;
 use tokio::time::Instant;
 
 use super::committed::{self, CopyError};
+use super::writer::report_failure;
 use milena_actors::partition::host::PartitionRouter;
 use milena_actors::partition::messages::{GetView, PartitionKey, PauseCompaction, View};
 use milena_actors::runtime::clock::Clock;
@@ -22,6 +23,7 @@ use milena_actors::runtime::gather::gather;
 use milena_actors::tiering::Tiering;
 use milena_metadata::{ConfigTables, Image, TopicSettings};
 use milena_storage::CleaningHold;
+use milena_telemetry::problems::{Alarm, Problems};
 use milena_telemetry::tier_metrics::TierMetrics;
 use milena_tier::{PartitionTier, Snapshot, Throttle as _, Tier, TierError};
 use milena_wire::CollectTree as _;
@@ -47,6 +49,7 @@ pub(crate) struct SnapshotWriter {
     pub(crate) router: PartitionRouter,
     pub(crate) clock: Clock,
     pub(crate) metrics: TierMetrics,
+    pub(crate) problems: Problems,
     /// `milena.tier.snapshot.interval.ms`.
     pub(crate) interval: Duration,
     /// `milena.tier.delete.delay.ms`.
@@ -94,6 +97,7 @@ impl SnapshotWriter {
         let mut partitions = Partitions::new();
         let mut uncompacted = BTreeMap::new();
         self.metrics.set_snapshot_time(self.clock.wall());
+        let mut alarm = self.problems.alarm();
         let mut next_round = Instant::now();
         loop {
             let until_round = next_round.saturating_duration_since(Instant::now());
@@ -101,7 +105,7 @@ impl SnapshotWriter {
             tokio::time::sleep(pause.unwrap_or(self.interval).min(RETRY_INTERVAL)).await;
             let started = self.clock.wall();
             let is_round = Instant::now() >= next_round;
-            let is_complete = self.copy_all(&mut partitions, is_round).await;
+            let is_complete = self.copy_all(&mut partitions, is_round, &mut alarm).await;
             if !is_round {
                 continue;
             }
@@ -116,7 +120,12 @@ impl SnapshotWriter {
     }
 
     /// Returns whether all snapshots are up to date. Between rounds, it copies only new partitions.
-    async fn copy_all(&self, partitions: &mut Partitions, is_round: bool) -> bool {
+    async fn copy_all(
+        &self,
+        partitions: &mut Partitions,
+        is_round: bool,
+        alarm: &mut Alarm,
+    ) -> bool {
         let mut previous = std::mem::take(partitions);
         let mut failures = 0;
         let mut is_complete = true;
@@ -136,13 +145,17 @@ impl SnapshotWriter {
                     | SnapshotError::Tier(TierError::CheckingWriters | TierError::Stopped),
                 ) => {}
                 Err(error) if failures == 0 => {
-                    log::warn!("cannot write the snapshot of {}: {error}", source.name);
+                    let error = format!("cannot write the snapshot of {}: {error}", source.name);
+                    log::warn!("{error}");
+                    report_failure(alarm, "compacted topics", &error);
                     failures += 1;
                 }
                 Err(_) => failures += 1,
             }
         }
-        if failures > 1 {
+        if failures == 0 {
+            alarm.clear();
+        } else if failures > 1 {
             log::warn!("the snapshots of {failures} compacted partitions are not up to date");
         }
         is_complete

@@ -17,8 +17,10 @@ use milena_actors::groups::router::GroupRouter;
 use milena_actors::runtime::clock::Clock;
 use milena_actors::runtime::gather::gather;
 use milena_metadata::{ConfigTables, Image};
+use milena_telemetry::problems::{Alarm, Problems};
 use milena_telemetry::tier_metrics::TierMetrics;
 use milena_tier::{BackupKind, Tier, TierError};
+use milena_wire::model::health::{Kind, Problem, Severity};
 use milena_wire::model::{BrokerId, Timestamp};
 
 /// How soon a failure is retried, and a new topic or partition is backed up.
@@ -28,6 +30,8 @@ const PERMISSION_INTERVAL: Duration = Duration::from_millis(50);
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The interval at which a persistent failure is logged again.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
+/// A backup that has failed for this long is a problem.
+const FAILURE_TIME_MAX: Duration = Duration::from_secs(15);
 
 /// The dependencies of the task.
 pub(crate) struct BackupWriter {
@@ -39,6 +43,7 @@ pub(crate) struct BackupWriter {
     pub(crate) groups: GroupRouter,
     pub(crate) clock: Clock,
     pub(crate) metrics: TierMetrics,
+    pub(crate) problems: Problems,
     /// `milena.tier.backup.interval.ms`; `None` disables backups.
     pub(crate) interval: Option<Duration>,
 }
@@ -63,6 +68,7 @@ impl BackupWriter {
     pub(crate) async fn run(self) {
         let mut progress = Progress::default();
         let mut logged_at: Option<Instant> = None;
+        let mut alarm = self.problems.alarm();
         loop {
             self.metrics
                 .set_backup_time(self.interval.map(|_| progress.complete_time));
@@ -72,6 +78,7 @@ impl BackupWriter {
                     continue;
                 }
                 Ok(()) => {
+                    alarm.clear();
                     if logged_at.take().is_some() {
                         log::info!("the object store {} works again", self.tier.location());
                     }
@@ -79,11 +86,15 @@ impl BackupWriter {
                         return;
                     }
                 }
-                Err(error) if logged_at.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) => {
-                    log::error!("cannot use the object store of tiered storage: {error}");
-                    logged_at = Some(Instant::now());
+                Err(error) => {
+                    if logged_at.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
+                        log::error!("cannot use the object store of tiered storage: {error}");
+                        logged_at = Some(Instant::now());
+                    }
+                    if self.interval.is_some() {
+                        report_failure(&mut alarm, "metadata", &error);
+                    }
                 }
-                Err(_) => {}
             }
             let pause = self.interval.unwrap_or(POLL_INTERVAL).min(POLL_INTERVAL);
             tokio::time::sleep(pause).await;
@@ -197,6 +208,14 @@ impl BackupWriter {
         }
         Ok(skipped)
     }
+}
+
+/// Reports that the backup of `subject` has failed.
+pub(super) fn report_failure(alarm: &mut Alarm, subject: &str, error: &dyn std::fmt::Display) {
+    let message = format!("the backup of {subject} fails, so a restore would be outdated: {error}");
+    let advice = "correct what the error names; the broker retries by itself";
+    let problem = Problem::new(Severity::Warning, Kind::BackupStalled, message, advice);
+    alarm.raise_after(FAILURE_TIME_MAX, problem.about(subject));
 }
 
 /// Returns a hash that changes when topics or partitions are added or removed, or tiering is

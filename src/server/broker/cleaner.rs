@@ -31,6 +31,7 @@ pub(super) fn start(
         settings,
         source: Arc::new(move |image| CleanerSettings::resolve(image, &tables, node)),
         metrics: environment.metrics.cleaner.clone(),
+        problems: environment.metrics.problems.clone(),
         random: Arc::clone(&environment.random),
         threads: world.threads.clone(),
         buffer_bytes_max: config.memory().buffer_bytes(),

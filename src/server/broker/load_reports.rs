@@ -12,6 +12,7 @@ use arc_swap::ArcSwap;
 use tokio::time::{Instant, sleep};
 
 use super::running::Running;
+use crate::monitoring::spawn_until;
 use milena_actors::control_plane::ControllerRequest;
 use milena_actors::log_dir::assignment::LogDirs;
 use milena_metadata::Image;
@@ -37,14 +38,7 @@ pub(super) fn begin(running: &Running) {
         Arc::clone(&running.disks.log_dirs),
         running.quorum.controller.clone(),
     );
-    let shutdown = running.shutdown.clone();
-    milena_net::spawn(async move {
-        tokio::select! {
-            biased;
-            () = shutdown.begun() => {}
-            () = reports => {}
-        }
-    });
+    spawn_until(&running.shutdown, reports);
 }
 
 async fn run(

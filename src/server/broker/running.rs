@@ -259,6 +259,7 @@ impl Running {
             controller: self.quorum.controller.downgrade(),
             clock: world.clock,
             token_keys: Default::default(),
+            directories: Default::default(),
             registry: self.sites.registry_link.clone(),
             peers: Peers {
                 cluster_id: self.disks.cluster_id.clone(),

@@ -88,6 +88,7 @@ pub(super) fn start_hosts(threads: &[Placement], opening: &PartitionOpener) -> P
         place.start(move |_| PartitionHost::new(opening, host_index))
     });
     PartitionRouter::new(hosts.collect(), Arc::clone(&opening.latest_image))
+        .with_problems(opening.metrics.problems.clone())
 }
 
 /// The lease under which the broker leads. A follower has a third of the session timeout for its

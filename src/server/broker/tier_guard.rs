@@ -18,10 +18,14 @@ use milena_net::Shutdown;
 use milena_settings::key;
 use milena_storage::disk::Disk;
 use milena_storage::log_dir::USED_STORE_FILE;
+use milena_telemetry::problems::Alarm;
 use milena_tier::{Tier, TierError, WriterWatch};
+use milena_wire::model::health::{Kind, Problem, Severity};
 
 const USED_STORE_BYTES_MAX: usize = 64 << 10;
 const RETRY_INTERVAL_MAX: Duration = Duration::from_secs(5);
+/// A failure that the next retry ends is no problem.
+const FAILURE_TIME_MAX: Duration = Duration::from_secs(8);
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The dependencies of the task.
@@ -33,6 +37,7 @@ pub(super) struct TierGuard {
     used_store_path: PathBuf,
     /// `milena.tier.claim`.
     is_claim_forced: bool,
+    alarm: Alarm,
 }
 
 impl TierGuard {
@@ -53,6 +58,7 @@ impl TierGuard {
             disk: Arc::clone(&environment.disk),
             used_store_path: config.log_dirs.absolute_metadata().join(USED_STORE_FILE),
             is_claim_forced: file.read(key!("milena.tier.claim")),
+            alarm: environment.metrics.problems.alarm(),
         }
     }
 
@@ -69,8 +75,8 @@ impl TierGuard {
 
     async fn guard(&mut self) {
         let retry_interval = self.watch.interval().min(RETRY_INTERVAL_MAX);
-        // Uploads and backups report this error.
         while let Err(error) = self.claim().await {
+            report(&mut self.alarm, Some(&error));
             self.tier.refuse_changes(error);
             sleep(retry_interval).await;
         }
@@ -79,6 +85,7 @@ impl TierGuard {
         let mut has_rival = false;
         loop {
             let result = self.watch.poll(&registered).await;
+            report(&mut self.alarm, result.as_ref().err());
             match &result {
                 Err(error @ TierError::OtherWriter { .. }) if !has_rival => {
                     log::error!("{error}");
@@ -116,6 +123,20 @@ impl TierGuard {
             }
         }
         Ok(())
+    }
+}
+
+/// Reports the result of a request. The guard notices a failed store before any client needs it.
+fn report(alarm: &mut Alarm, error: Option<&TierError>) {
+    match error {
+        None | Some(TierError::CheckingWriters | TierError::Stopped) => alarm.clear(),
+        Some(error) => {
+            let message = format!("the object store cannot be used: {error}");
+            let advice =
+                "correct what the error names; new credentials in the configuration need a restart";
+            let problem = Problem::new(Severity::Warning, Kind::ObjectStore, message, advice);
+            alarm.raise_after(FAILURE_TIME_MAX, problem.about("access"));
+        }
     }
 }
 

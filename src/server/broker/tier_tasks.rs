@@ -7,6 +7,7 @@ use super::running::Running;
 use super::tier_guard::TierGuard;
 use crate::backup::snapshot_writer::SnapshotWriter;
 use crate::backup::writer::BackupWriter;
+use crate::monitoring::spawn_until;
 use milena_actors::runtime::clock::Clock;
 use milena_config::ServerConfig;
 use milena_metadata::EffectiveConfig;
@@ -48,10 +49,11 @@ pub(super) fn start_tasks(
             router: running.router.clone(),
             clock,
             metrics: environment.metrics.tier.clone(),
+            problems: environment.metrics.problems.clone(),
             interval: snapshot_interval,
             delete_delay: file.millis(key!("milena.tier.delete.delay.ms")),
         };
-        spawn_until_shutdown(running, writer.run());
+        spawn_until(&running.shutdown, writer.run());
     }
     let writer = BackupWriter {
         tier,
@@ -62,18 +64,8 @@ pub(super) fn start_tasks(
         groups: running.groups.clone(),
         clock,
         metrics: environment.metrics.tier.clone(),
+        problems: environment.metrics.problems.clone(),
         interval: Some(interval).filter(|interval| !interval.is_zero()),
     };
-    spawn_until_shutdown(running, writer.run());
-}
-
-fn spawn_until_shutdown(running: &Running, task: impl Future<Output = ()> + 'static) {
-    let shutdown = running.shutdown.clone();
-    milena_net::spawn(async move {
-        tokio::select! {
-            biased;
-            () = shutdown.begun() => {}
-            () = task => {}
-        }
-    });
+    spawn_until(&running.shutdown, writer.run());
 }

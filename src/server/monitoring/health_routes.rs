@@ -2,12 +2,11 @@
 //! and `/health/synced`.
 
 use std::cell::Cell;
-use std::collections::BTreeSet;
 
 use tokio::sync::Semaphore;
 
 use super::reports::Reporter;
-use super::reports::status::Statuses;
+use super::reports::status::Responses;
 use milena_net::http::{Response, StatusCode, text};
 use milena_wire::model::health::ClusterHealth;
 
@@ -68,11 +67,7 @@ impl HealthRoutes {
         if !self.has_synced.get() {
             // No other broker is queried, so one that is down does not slow the probe.
             let health = match view {
-                Some(view) => {
-                    self.node
-                        .assess(view, Statuses::new(), BTreeSet::new())
-                        .await
-                }
+                Some(view) => self.node.assess(view, Responses::default()).await,
                 None => None,
             };
             if let Some(reason) = health.as_ref().map_or(Some(BUSY.to_owned()), not_synced) {

@@ -6,6 +6,7 @@
 //! partitions or groups is computed on a low-priority thread, and a collection ends within its
 //! timeout.
 
+mod directories;
 pub(super) mod status;
 mod status_requests;
 
@@ -25,6 +26,7 @@ use self::status::{Collect, Statuses};
 use super::lag::probe::{self, LogState, Target};
 use super::lag::{GroupLag, LagReport};
 use super::peers::PeerConnections;
+use super::problem_table::ProblemTable;
 use super::{BrokerView, Health, spawn_low_priority};
 use milena_api::gateway::reports::ReportSource;
 use milena_api::node_report::{Refused, read_node_response};
@@ -142,6 +144,7 @@ pub(crate) struct Reporter {
     /// Starts the lag measurement on a broker that does not need it for itself.
     pub(super) lag_wanted: Arc<Notify>,
     pub(super) metrics: Metrics,
+    pub(super) table: Arc<ProblemTable>,
     /// Reaches the task that collects the status of brokers.
     pub(super) collector: mpsc::Sender<Collect>,
     /// Limits the threads of reports. `None` in the simulation, whose time would not wait for them.
@@ -152,6 +155,7 @@ impl Reporter {
     pub(super) fn new(
         health: Arc<Health>,
         metrics: Metrics,
+        table: ProblemTable,
         collector: mpsc::Sender<Collect>,
         has_threads: bool,
     ) -> Reporter {
@@ -161,6 +165,7 @@ impl Reporter {
             lag: Arc::default(),
             lag_wanted: Arc::default(),
             metrics,
+            table: Arc::new(table),
             collector,
             threads: has_threads.then(|| Arc::new(Semaphore::new(THREADS_MAX))),
         }

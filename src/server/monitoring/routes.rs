@@ -98,6 +98,7 @@ impl BrokerSite {
             view,
             lag: self.node.lag.load_full(),
             metrics: self.node.metrics.clone(),
+            problems: Arc::clone(&self.node.table),
             recent: Arc::clone(&self.recent),
             rates: Arc::clone(&self.rates),
             now: Duration::from_millis(self.clock.now().0),

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use super::lag::LagReport;
 use super::partition_families::Partitions;
+use super::problem_table::ProblemTable;
 use super::rates::Rates;
 use super::{BrokerView, Stage, cluster_families, kafka_families};
 use milena_quorum::raft::QuorumDescription;
@@ -25,6 +26,7 @@ pub(super) struct Scrape {
     pub(super) view: Option<Arc<BrokerView>>,
     pub(super) lag: Arc<LagReport>,
     pub(super) metrics: Metrics,
+    pub(super) problems: Arc<ProblemTable>,
     pub(super) quorum: Option<QuorumDescription>,
     pub(super) recent: Arc<Mutex<RecentTimes>>,
     pub(super) rates: Arc<Mutex<Rates>>,
@@ -40,6 +42,7 @@ impl Scrape {
         text.add(&self.metrics.encode_text());
         process_metrics::write(&mut text);
         kafka_families::of_broker(&mut text, self.stage, &self.metrics);
+        self.problems.write(&mut text);
         self.write_requests(&mut text);
         if !emit(text.take()) {
             return;

@@ -220,6 +220,8 @@ async fn a_hanging_transaction_is_counted_until_it_ends() {
     tokio::time::sleep(Duration::from_secs(21 * 60)).await;
     assert_eq!(round().await, 1);
     assert_eq!(round().await, 1);
+    assert!(log.gauges.hanging_transaction().is_some());
     end(&fixture, ends(1, 0, 0)).await.unwrap();
+    assert_eq!(log.gauges.hanging_transaction(), None);
     assert_eq!(round().await, 0);
 }

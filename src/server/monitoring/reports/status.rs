@@ -8,23 +8,21 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{sleep, timeout};
 
 use super::{ClusterReports, Query, Reporter};
-use crate::monitoring::{BrokerView, voter_check};
-use milena_actors::log_dir::LogDir;
+use crate::monitoring::{BrokerView, Stage, voter_check};
 use milena_metadata::health::{
-    BrokerStatus, DirectoryState, DirectoryStatus, Facts, QuorumFacts, ReplicaStatus, VoterFacts,
-    assess,
+    BrokerStatus, Facts, QuorumFacts, ReplicaStatus, VoterFacts, assess, own_problems,
 };
 use milena_metadata::{EffectiveConfig, Image, min_isr};
 use milena_quorum::raft::{QuorumDescription, QuorumReplica, QuorumStatus};
 use milena_settings::key;
-use milena_storage::log_dir::truncated;
 use milena_wire::CollectTree as _;
-use milena_wire::model::health::{ClusterHealth, NodeVersions};
+use milena_wire::model::health::{ClusterHealth, NodeVersions, Problem};
 use milena_wire::model::{BrokerId, TopicPartition};
 use milena_wire::release;
 
@@ -36,12 +34,8 @@ const APPLY_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// The timeout for the status of a broker. It leaves `milena why` time to respond within the two
 /// seconds that released clients wait.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(1_500);
-/// The timeout for the free space of all directories.
-const SPACE_TIMEOUT: Duration = Duration::from_millis(300);
 /// A follower counts as silent if its next fetch is this much overdue.
 const FETCH_DELAY_MAX: Duration = Duration::from_secs(1);
-/// A disk with less free space counts as full even if no write has been attempted.
-const FREE_BYTES_MIN: u64 = 64 << 10;
 /// The maximum number of offline logs that a status lists.
 const OFFLINE_LOGS_MAX: usize = 1_000;
 /// The maximum number of collections that run, and that wait.
@@ -50,11 +44,20 @@ pub(in crate::monitoring) const COLLECTIONS_MAX: usize = 16;
 /// The status of each broker that has responded.
 pub(in crate::monitoring) type Statuses = BTreeMap<BrokerId, BrokerStatus>;
 
-/// A request to collect the status of some brokers.
+/// What the other nodes have contributed to a health check.
+#[derive(Default)]
+pub(in crate::monitoring) struct Responses {
+    brokers: Statuses,
+    controllers: BTreeMap<BrokerId, Vec<Problem>>,
+    stalled_voters: BTreeSet<BrokerId>,
+}
+
+/// A request to collect the status of some brokers, and optionally of the dedicated controllers.
 pub(in crate::monitoring) struct Collect {
     brokers: Vec<BrokerId>,
     partition: Option<(String, i32)>,
-    reply: oneshot::Sender<Statuses>,
+    has_controllers: bool,
+    reply: oneshot::Sender<Responses>,
 }
 
 /// Serves the collections of all threads over one connection per broker.
@@ -80,25 +83,85 @@ pub(in crate::monitoring) async fn run_collector(
 
 async fn collect(reports: Rc<ClusterReports>, request: Collect) {
     let query = Query::Status(request.partition);
-    let responses = reports.collect_from(&request.brokers, &query, STATUS_TIMEOUT);
-    let statuses = responses
-        .await
+    let controllers = async {
+        let view = reports
+            .reporter
+            .view
+            .load_full()
+            .filter(|_| request.has_controllers)?;
+        Some(reports.reporter.controller_problems(&view).await)
+    };
+    let (brokers, controllers) = tokio::join!(
+        reports.collect_from(&request.brokers, &query, STATUS_TIMEOUT),
+        controllers
+    );
+    let statuses = brokers
         .into_iter()
         .filter_map(|(id, report)| Some((id, report?.status)));
     // The caller may have timed out.
-    let _ = request.reply.send(statuses.collect_tree());
+    let _ = request.reply.send(Responses {
+        brokers: statuses.collect_tree(),
+        controllers: controllers.unwrap_or_default(),
+        stalled_voters: BTreeSet::new(),
+    });
 }
 
 impl Reporter {
     /// Returns the health of the cluster, or `None` if this node is not running or is overloaded.
     pub(crate) async fn cluster_health(&self) -> Option<ClusterHealth> {
         let view = self.view.load_full()?;
+        let (responses, stalled_voters) =
+            tokio::join!(self.query_all(&view), voter_check::stalled_voters(&view));
+        self.assess(
+            view,
+            Responses {
+                stalled_voters,
+                ..responses?
+            },
+        )
+        .await
+    }
+
+    /// Like [`cluster_health`](Reporter::cluster_health), but writes nothing to the metadata log.
+    pub(in crate::monitoring) async fn observe_cluster(
+        &self,
+        view: Arc<BrokerView>,
+    ) -> Option<ClusterHealth> {
+        let responses = self.query_all(&view).await?;
+        self.assess(view, responses).await
+    }
+
+    /// Returns the problems of this node alone.
+    pub(in crate::monitoring) async fn observe_node(&self, view: &BrokerView) -> Vec<Problem> {
+        let mut problems = own_problems(view.broker, &self.own_status(view, None).await);
+        let (quorum, image) = view.current_metadata().await;
+        // A starting node publishes its metadata only once its logs are open.
+        let is_known = quorum.leader.is_none() || self.health.stage() == Stage::Serving;
+        let staleness = quorum.staleness(&image).filter(|_| is_known);
+        problems.extend(staleness.map(|it| it.problem(view.broker)));
+        problems
+    }
+
+    async fn query_all(&self, view: &BrokerView) -> Option<Responses> {
         let brokers = view.image.load().brokers.keys().copied().collect();
-        let (statuses, stalled) = tokio::join!(
-            self.statuses(brokers, None),
-            voter_check::stalled_voters(&view)
-        );
-        self.assess(view, statuses?, stalled).await
+        self.query(brokers, None, true).await
+    }
+
+    /// Returns the problems of the dedicated controllers that respond, which can include this node.
+    async fn controller_problems(&self, view: &BrokerView) -> BTreeMap<BrokerId, Vec<Problem>> {
+        let mut problems = BTreeMap::new();
+        if let Some(node) = view.quorum_node.upgrade() {
+            let mut excluded = Vec::from_iter(view.image.load().brokers.keys().copied());
+            excluded.push(view.broker);
+            let responses = node.controller_problems(&excluded, STATUS_TIMEOUT).await;
+            let decode = |(id, json): (_, Bytes)| Some((id, serde_json::from_slice(&json).ok()?));
+            problems.extend(responses.into_iter().filter_map(decode));
+        }
+        if !view.is_broker {
+            let status = self.own_status(view, None).await;
+            problems.insert(view.broker, own_problems(view.broker, &status));
+        }
+        problems
     }
 
     /// Returns the versions of all nodes, or `None` if this node is overloaded.
@@ -135,19 +198,18 @@ impl Reporter {
         Some(quorum.staleness(&image)?.describe(view.broker))
     }
 
-    /// Returns the health of the cluster given these statuses and stalled voters. The metadata is
-    /// read last, so that it is at least as new as they are.
+    /// Returns the health of the cluster given these responses. The metadata is read last, so that
+    /// it is at least as new as they are.
     pub(in crate::monitoring) async fn assess(
         &self,
         view: Arc<BrokerView>,
-        statuses: Statuses,
-        stalled: BTreeSet<BrokerId>,
+        responses: Responses,
     ) -> Option<ClusterHealth> {
         let (mut quorum, image) = view.current_metadata().await;
         for (_, voter) in quorum
             .voters
             .iter_mut()
-            .filter(|(id, _)| stalled.contains(id))
+            .filter(|(id, _)| responses.stalled_voters.contains(id))
         {
             voter.silence = None;
         }
@@ -159,7 +221,8 @@ impl Reporter {
                 image: &image,
                 tables: &tables,
                 quorum: &quorum,
-                brokers: &statuses,
+                brokers: &responses.brokers,
+                controllers: &responses.controllers,
                 min_isr: &|topic| min_isr::of_topic(&image, &tables, node, topic),
             })
         })
@@ -172,10 +235,20 @@ impl Reporter {
         brokers: Vec<BrokerId>,
         partition: Option<(String, i32)>,
     ) -> Option<Statuses> {
+        Some(self.query(brokers, partition, false).await?.brokers)
+    }
+
+    async fn query(
+        &self,
+        brokers: Vec<BrokerId>,
+        partition: Option<(String, i32)>,
+        has_controllers: bool,
+    ) -> Option<Responses> {
         let (reply, statuses) = oneshot::channel();
         let request = Collect {
             brokers,
             partition,
+            has_controllers,
             reply,
         };
         self.collector.try_send(request).ok()?;
@@ -188,6 +261,10 @@ impl Reporter {
         view: &BrokerView,
         partition: Option<(String, i32)>,
     ) -> BrokerStatus {
+        let problems = match &partition {
+            Some((topic, index)) => self.table.raised_in(&format!("{topic}-{index}")),
+            None => self.table.raised(),
+        };
         let replica = partition.and_then(|(topic, index)| {
             let (dir, log) = view.log_dirs.open_log(&TopicPartition::new(topic, index))?;
             Some(ReplicaStatus {
@@ -208,10 +285,8 @@ impl Reporter {
             registry: view.registry.as_ref().map(|it| it.status()),
             version: Some(release::description().to_owned()),
             offline_logs: self.offline_logs(view),
-            problems: self
-                .metrics
-                .problems
-                .current(view.broker, view.clock.wall()),
+            problems,
+            recorded: self.table.recorded(),
             replica,
         }
     }
@@ -281,58 +356,6 @@ impl BrokerView {
         // After a timeout, the image counts as stale.
         let _ = timeout(APPLY_TIMEOUT, applied).await;
         (quorum, self.image.load_full())
-    }
-
-    async fn directories(&self) -> Vec<DirectoryStatus> {
-        let without_space = |path: &std::path::Path, state| DirectoryStatus {
-            path: path.display().to_string(),
-            state,
-            ..DirectoryStatus::default()
-        };
-        let stalled = self.stalled.all();
-        let mut directories: Vec<DirectoryStatus> = stalled
-            .iter()
-            .map(|path| without_space(path, DirectoryState::Stalled))
-            .collect();
-        let deadline = Instant::now() + SPACE_TIMEOUT;
-        for dir in self.log_dirs.all() {
-            let path = dir.device.path();
-            if dir.device.is_offline() {
-                directories.push(without_space(path, DirectoryState::Failed));
-            } else if !stalled.contains(path) {
-                directories.push(self.online_directory(dir, deadline).await);
-            }
-        }
-        let unusable = self.log_dirs.unusable().iter();
-        directories.extend(unusable.map(|path| without_space(path, DirectoryState::Failed)));
-        directories
-    }
-
-    async fn online_directory(&self, dir: &LogDir, deadline: Instant) -> DirectoryStatus {
-        let device = Arc::clone(&dir.device);
-        let space = dir.device.run(move || device.disk().space(device.path()));
-        let device = Arc::clone(&dir.device);
-        let truncated = dir
-            .device
-            .run(move || truncated::list(device.disk().as_ref(), device.path()));
-        let (space, truncated) =
-            tokio::join!(timeout_at(deadline, space), timeout_at(deadline, truncated));
-        let space = space.ok().and_then(Result::ok);
-        let truncated = truncated.ok().and_then(Result::ok).unwrap_or_default();
-        let (total_bytes, free_bytes) = space.map_or((0, 0), |space| (space.total, space.free));
-        let is_full = dir.device.rejects_writes(self.clock.now())
-            || total_bytes > 0 && free_bytes < FREE_BYTES_MIN;
-        DirectoryStatus {
-            path: dir.device.path().display().to_string(),
-            state: if is_full {
-                DirectoryState::Full
-            } else {
-                DirectoryState::Online
-            },
-            total_bytes,
-            free_bytes,
-            committed_truncations: truncated.iter().filter(|it| it.is_committed).count(),
-        }
     }
 }
 

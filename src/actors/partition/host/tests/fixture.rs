@@ -315,6 +315,7 @@ impl Fixture {
             settings,
             source: Arc::new(move |image| CleanerSettings::resolve(image, &tables, NODE)),
             metrics: self.dir.device.metrics().cleaner.clone(),
+            problems: self.dir.device.metrics().problems.clone(),
             random: Arc::new(|| [7; 16]),
             threads: ThreadSource::Inline,
         };
