@@ -7,6 +7,7 @@
 
 mod acceptor;
 mod error;
+mod lifetimes;
 mod network;
 mod receive_threshold;
 mod record_progress;
@@ -27,6 +28,7 @@ use rustls::version::{TLS12, TLS13};
 
 pub use acceptor::TlsAcceptor;
 pub use error::TlsError;
+pub use lifetimes::{Lifetime, StoredCertificates};
 pub use network::TlsNetwork;
 pub use settings::{ClientAuth, TlsSettings};
 pub use stores::CertificateChange;

@@ -56,6 +56,7 @@
 pub mod bootstrap_users;
 mod broker_thread;
 mod builder;
+mod certificate_watch;
 mod cleaner;
 mod cluster_min_isr;
 mod connection_acceptor;
@@ -249,8 +250,8 @@ impl Broker {
         config: ServerConfig,
         environment: Environment,
     ) -> Result<Started, StartError> {
-        let (tls, bound, monitoring, sites) = open(&config, &environment, &world)?;
         let image = Arc::new(ArcSwap::from_pointee(Image::default()));
+        let (tls, bound, monitoring, sites) = open(&config, &environment, &world, &image)?;
         let authorization = authorization(&config, &environment, &image);
         let cluster = Cluster::enter(&config, &environment, &world, &authorization, &tls).await?;
         let world = tls.to_brokers(&world).with_new_incarnation(&environment);
@@ -353,14 +354,17 @@ fn open(
     config: &ServerConfig,
     environment: &Environment,
     world: &World,
+    image: &Arc<ArcSwap<Image>>,
 ) -> Result<(Arc<Tls>, Vec<Listener>, Monitoring, Sites), StartError> {
     let tls = Tls::load(config, world)?;
+    tls.follow(image, &environment.metrics, world.clock);
     let registry = registry::load(config, world)?;
-    let sites = Sites {
+    let mut sites = Sites {
         console: console::load(config, world)?,
         registry_link: registry::link(config, &registry),
         registry,
     };
+    sites.watch_certificates(&environment.metrics, world.clock);
     let bound = listeners::bind(&config.listeners.open, config, world.network.as_ref())?;
     let monitoring = Monitoring::open(
         config,
@@ -520,11 +524,9 @@ impl Running {
         let quota = self.quota.clone();
         let shutdown = self.shutdown.clone();
         let tls = Arc::clone(&self.tls);
-        let image = Arc::clone(&self.image);
         // The dynamic settings may be stricter than the file, so they apply before the first
         // handshake.
-        tls.renew(&image.load());
-        milena_net::spawn(Arc::clone(&tls).follow(image, shutdown.clone()));
+        tls.renew(&self.image.load());
         let mut listeners = Listeners::new(config, network, tls, acceptors, quota, shutdown);
         for (named, listener) in config.listeners.open.iter().zip(bound) {
             listeners.open(&named.name, listener);

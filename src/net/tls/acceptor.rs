@@ -13,6 +13,7 @@ use rustls::{Error, InvalidMessage, ServerConfig, ServerConnection};
 use tokio::time::timeout;
 
 use super::error::TlsError;
+use super::lifetimes::{Lifetime, lifetimes};
 use super::rejection::{
     alert_name, describe_certificate_error, describe_handshake_error, is_certificate_alert,
 };
@@ -41,6 +42,7 @@ struct Current {
     config: Arc<ServerConfig>,
     mapping: PrincipalMapping,
     owner: CertificateChange,
+    lifetimes: Vec<Lifetime>,
     settings: TlsSettings,
 }
 
@@ -57,6 +59,9 @@ impl Current {
                 "a TLS listener needs a key and a certificate; set {KEYSTORE}"
             ))
         })?;
+        // Only client authentication needs the truststore.
+        let trusted = trusted(&settings);
+        let lifetimes = lifetimes(&key, trusted.as_ref().ok().and_then(Option::as_ref));
         let provider = provider(&settings);
         let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
             .with_protocol_versions(&versions(&settings))
@@ -64,7 +69,7 @@ impl Current {
         let builder = match settings.client_auth {
             ClientAuth::None => builder.with_no_client_auth(),
             auth => {
-                let trusted = trusted(&settings)?.ok_or_else(|| {
+                let trusted = trusted?.ok_or_else(|| {
                     TlsError::setting(format!(
                         "ssl.client.auth requires a truststore to verify client certificates; set {TRUSTSTORE}"
                     ))
@@ -81,6 +86,7 @@ impl Current {
             config: Arc::new(config),
             mapping: mapping.map_err(|error| TlsError::setting(error.to_string()))?,
             owner,
+            lifetimes,
             settings,
         })
     }
@@ -112,6 +118,11 @@ impl TlsAcceptor {
         let last = LastRead::new(&settings);
         let current = ArcSwap::from_pointee(Current::load(settings)?);
         Ok(TlsAcceptor { current, last })
+    }
+
+    /// Returns the lifetimes of the certificate in use and of its issuers.
+    pub fn lifetimes(&self) -> Vec<Lifetime> {
+        self.current.load().lifetimes.clone()
     }
 
     /// Checks that [`renew`](TlsAcceptor::renew) would accept these settings.

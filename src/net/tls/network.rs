@@ -14,6 +14,7 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, Error, InvalidMessage};
 
 use super::error::TlsError;
+use super::lifetimes::{Lifetime, lifetimes};
 use super::rejection::{
     alert_name, describe_certificate_error, describe_handshake_error, is_certificate_alert,
 };
@@ -40,6 +41,7 @@ struct Current {
     /// An error if there are no trusted certificates. It is deferred to `connect`, because a
     /// standalone broker never connects.
     config: Result<Arc<ClientConfig>, TlsError>,
+    lifetimes: Vec<Lifetime>,
     settings: TlsSettings,
 }
 
@@ -56,11 +58,18 @@ impl Current {
             Some(trusted) => Ok(trusted),
             None => trusted_by_system(&settings),
         };
+        let lifetimes = key
+            .as_ref()
+            .map_or(Vec::new(), |key| lifetimes(key, trusted.as_ref().ok()));
         let config = match trusted {
             Ok(trusted) => Ok(Arc::new(client_config(&settings, key, trusted)?)),
             Err(error) => Err(error),
         };
-        Ok(Current { config, settings })
+        Ok(Current {
+            config,
+            lifetimes,
+            settings,
+        })
     }
 }
 
@@ -101,6 +110,11 @@ impl TlsNetwork {
             current,
             last,
         })
+    }
+
+    /// Returns the lifetimes of the certificate in use and of its issuers.
+    pub fn lifetimes(&self) -> Vec<Lifetime> {
+        self.current.load().lifetimes.clone()
     }
 
     /// Checks that [`TlsNetwork::renew`] would accept these settings.

@@ -67,6 +67,10 @@ impl TrustStore {
         self.entries.is_empty()
     }
 
+    pub(super) fn entries(&self) -> &[CertificateDer<'static>] {
+        &self.entries
+    }
+
     pub(super) fn subjects(&self) -> &[DistinguishedName] {
         &self.subjects
     }

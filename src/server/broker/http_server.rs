@@ -13,8 +13,10 @@ use tokio::sync::oneshot;
 use tokio::task::LocalSet;
 
 use super::StartError;
+use super::certificate_watch::CertificateWatch;
 use super::world::World;
 use crate::monitoring::HttpPort;
+use milena_actors::runtime::clock::Clock;
 use milena_api::registry_link::RegistryLink;
 use milena_config::console::Https;
 use milena_config::{Address, ServerConfig};
@@ -22,6 +24,7 @@ use milena_net::Shutdown;
 use milena_net::http::{self, ServerOptions, Site};
 use milena_net::listener::Listener;
 use milena_net::tls::{TlsAcceptor, TlsError, TlsSettings};
+use milena_telemetry::metrics::Metrics;
 
 /// How often the TLS files are checked for changes.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
@@ -44,6 +47,19 @@ pub(super) struct Sites {
 }
 
 impl Sites {
+    /// Makes the servers report the expiry of their certificates.
+    pub(super) fn watch_certificates(&mut self, metrics: &Metrics, clock: Clock) {
+        for endpoint in self
+            .console
+            .endpoint
+            .iter_mut()
+            .chain(&mut self.registry.endpoint)
+        {
+            let watch = || CertificateWatch::new(endpoint.names.short, false, metrics, clock);
+            endpoint.watch = endpoint.tls.is_some().then(watch);
+        }
+    }
+
     /// Waits for the threads to end. The broker's shutdown must have begun.
     pub(super) async fn join(&mut self) {
         self.console.join().await;
@@ -66,6 +82,7 @@ struct Endpoint {
     names: Names,
     port: HttpPort,
     tls: Option<(Arc<TlsAcceptor>, TlsSettings)>,
+    watch: Option<CertificateWatch>,
     is_simulated: bool,
 }
 
@@ -102,6 +119,7 @@ impl HttpServer {
                 names,
                 port,
                 tls,
+                watch: None,
                 is_simulated: world.one_thread,
             }),
             thread: None,
@@ -177,7 +195,12 @@ impl Endpoint {
         };
         if let Some((acceptor, settings)) = self.tls {
             options.tls = Some(Arc::clone(&acceptor));
-            milena_net::spawn(reload_tls(self.names.purpose, acceptor, settings));
+            milena_net::spawn(reload_tls(
+                self.names.purpose,
+                acceptor,
+                settings,
+                self.watch,
+            ));
         }
         let site = site(listener.address());
         http::serve(listener, site, options, shutdown).await;
@@ -185,8 +208,16 @@ impl Endpoint {
 }
 
 /// Applies renewed certificates to new connections.
-async fn reload_tls(purpose: &str, acceptor: Arc<TlsAcceptor>, settings: TlsSettings) {
+async fn reload_tls(
+    purpose: &str,
+    acceptor: Arc<TlsAcceptor>,
+    settings: TlsSettings,
+    mut watch: Option<CertificateWatch>,
+) {
     loop {
+        if let Some(watch) = &mut watch {
+            watch.update(&acceptor.lifetimes(), &settings);
+        }
         tokio::time::sleep(RELOAD_INTERVAL).await;
         match acceptor.renew(settings.clone()) {
             Ok(false) => {}

@@ -1,7 +1,7 @@
 //! A broker's TLS state: an acceptor for each TLS listener, and the networks for connections to
 //! other nodes.
 //!
-//! It is loaded before any port is bound. At run time, [`Tls::follow`] reloads changed files and
+//! It is loaded before any port is bound. From then on, [`Tls::follow`] reloads changed files and
 //! settings for new connections; existing ones are unaffected. Invariant: if new certificates are
 //! unusable, the old ones stay in use.
 
@@ -11,13 +11,16 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 
+use super::certificate_watch::CertificateWatch;
 use super::errors::StartError;
 use super::world::World;
+use milena_actors::runtime::clock::Clock;
 use milena_api::gateway::ListenerSettings;
 use milena_config::{SecurityProtocol, ServerConfig};
 use milena_metadata::{ConfigValues, Image, ResourceKind};
-use milena_net::tls::{TlsAcceptor, TlsError, TlsNetwork};
-use milena_net::{Network, Shutdown};
+use milena_net::Network;
+use milena_net::tls::{Lifetime, TlsAcceptor, TlsError, TlsNetwork};
+use milena_telemetry::metrics::Metrics;
 
 /// How often files and settings are checked for changes.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -72,18 +75,63 @@ impl Tls {
         with_network(&self.to_controllers, world)
     }
 
-    /// Reloads changed files and settings until the broker stops.
-    pub(super) async fn follow(self: Arc<Tls>, image: Arc<ArcSwap<Image>>, shutdown: Shutdown) {
-        if self.acceptors.is_empty() && self.to_brokers.is_none() && self.to_controllers.is_none() {
+    /// Reloads changed files and settings, and watches the certificates, until the broker is gone.
+    /// A node that waits for its cluster may need a renewed certificate to join it.
+    pub(super) fn follow(
+        self: &Arc<Tls>,
+        image: &Arc<ArcSwap<Image>>,
+        metrics: &Metrics,
+        clock: Clock,
+    ) {
+        let is_clustered = self.config.quorum_nodes().is_ok_and(|it| !it.is_alone());
+        let between_nodes = || {
+            self.networks()
+                .map(|(name, _)| name)
+                .filter(|_| is_clustered)
+        };
+        let mut watches = BTreeMap::new();
+        for name in self.acceptors.keys().chain(between_nodes()) {
+            let is_between_nodes = between_nodes().any(|it| it == name);
+            watches.insert(
+                name.clone(),
+                CertificateWatch::new(name, is_between_nodes, metrics, clock),
+            );
+        }
+        if watches.is_empty() {
             return;
         }
-        loop {
-            tokio::select! {
-                biased;
-                () = shutdown.begun() => return,
-                () = tokio::time::sleep(INTERVAL) => self.renew(&image.load()),
+        self.watch(&mut watches, &image.load());
+        let tls = Arc::downgrade(self);
+        let image = Arc::clone(image);
+        milena_net::spawn(async move {
+            loop {
+                tokio::time::sleep(INTERVAL).await;
+                let Some(tls) = tls.upgrade() else { return };
+                tls.renew(&image.load());
+                tls.watch(&mut watches, &image.load());
+            }
+        });
+    }
+
+    fn watch(&self, watches: &mut BTreeMap<String, CertificateWatch>, image: &Image) {
+        for (name, watch) in watches {
+            // A node must reach the controllers before it knows its dynamic settings.
+            let is_needed_first = self.to_controllers.iter().any(|it| it.0 == *name);
+            let changed = self.changed(image).filter(|_| !is_needed_first);
+            if let Ok(at_restart) = self.config.tls_settings(name, changed) {
+                watch.update(&self.lifetimes(name), &at_restart);
             }
         }
+    }
+
+    fn lifetimes(&self, listener: &str) -> Vec<Lifetime> {
+        let of_client = || Some(self.networks().find(|it| it.0 == listener)?.1.lifetimes());
+        let of_server = self.acceptors.get(listener).map(|it| it.lifetimes());
+        of_server.or_else(of_client).unwrap_or_default()
+    }
+
+    fn networks(&self) -> impl Iterator<Item = &ClientNetwork> {
+        self.to_brokers.iter().chain(&self.to_controllers)
     }
 
     /// Applies the dynamic settings of `image` and reloads the files that have changed.
@@ -107,7 +155,7 @@ impl Tls {
             }
             log_outcome(name, renewed);
         }
-        for (name, network) in self.to_brokers.iter().chain(&self.to_controllers) {
+        for (name, network) in self.networks() {
             let renewed = settings(name).and_then(|settings| network.renew(settings));
             if !self.acceptors.contains_key(name) {
                 log_outcome(name, renewed);
@@ -194,7 +242,7 @@ impl ListenerSettings for ChangedListeners {
         }
         // Connections to other nodes read the truststore and the revocation lists even if the
         // listener does not.
-        for (name, _) in self.tls.to_brokers.iter().chain(&self.tls.to_controllers) {
+        for (name, _) in self.tls.networks() {
             if is_changed(name) {
                 settings(name)
                     .and_then(TlsNetwork::check)
