@@ -41,7 +41,7 @@ RANDOM_REQUESTS = [*OPEN_AUTHORIZER, *QUICK_LAG, "super.users=User:ANONYMOUS", "
 CORE = ["librdkafka", "java", "durability", "failover", "transactions"]
 # Suites that need a cluster, and suites that talk to a single broker regardless of leadership.
 FOR_CLUSTERS = ["health", "lag-cluster", "failover", "rolling", "membership", "controllers", "share-cluster", "random-requests-cluster"]
-FOR_ONE_BROKER = ["lag", "operations", "ephemeral", "recovery", "runbooks", "ask", "waits", "importing", "sasl", "tls", "logins", "commands", "console", "tiering",
+FOR_ONE_BROKER = ["lag", "problems", "operations", "ephemeral", "recovery", "runbooks", "ask", "waits", "importing", "sasl", "tls", "logins", "commands", "console", "tiering",
                   "tier-stores", "tier-recovery", "console-access", "registry", "random-requests"]
 # Checks that assume a single broker, by suite. They are skipped on a cluster.
 CHECKS_FOR_ONE_BROKER = {
@@ -315,12 +315,22 @@ def share() -> tuple[list[str], dict[str, str]]:
     return command, {**environment, "SHARE_CLASSES": java_classes("suites/share"), "GO_SUITE": program}
 
 
-def tiering() -> tuple[list[str], dict[str, str]]:
+def minio() -> None:
     debian("curl")
     try:
         stores.Minio.installed()
     except RuntimeError as error:
         raise Missing(str(error)) from None
+
+
+def problems() -> tuple[list[str], dict[str, str]]:
+    minio()
+    needs("openssl")
+    return script("problems")()
+
+
+def tiering() -> tuple[list[str], dict[str, str]]:
+    minio()
     command, environment = with_jars("tiering")()
     return command, {**environment, "SUITE_CLASSES": java_classes("suites/java")}
 
@@ -395,6 +405,7 @@ SUITES = {
     "console": console,
     "console-access": console_access,
     "tiering": tiering,
+    "problems": problems,
     "tier-stores": tier_stores,
     "tier-recovery": lambda: streams("tier_recovery"),
     "quotas": with_jars("quotas"),

@@ -19,6 +19,7 @@ mod faults;
 mod follower_reads;
 mod group_workload;
 mod handover;
+mod health_rule;
 #[path = "../../../tests/it/history/mod.rs"]
 mod history;
 mod isolation;
@@ -31,6 +32,7 @@ mod membership;
 mod nemesis;
 mod overload;
 mod plan;
+mod problems;
 mod producers;
 mod queue_history;
 mod reach;

@@ -74,11 +74,12 @@ class Minio(Store):
     def installed() -> pathlib.Path:
         return conda(f"minio-{MINIO_VERSION}", f"minio-server={MINIO_VERSION}") / "bin/minio"
 
-    def start(self) -> None:
-        variables = {"MINIO_ROOT_USER": ACCESS_KEY, "MINIO_ROOT_PASSWORD": SECRET_KEY, "MINIO_UPDATE": "off", "MINIO_BROWSER": "off",
+    def start(self, secret_key: str = SECRET_KEY) -> None:
+        """Start the server. Another secret key revokes the usual one."""
+        variables = {"MINIO_ROOT_USER": ACCESS_KEY, "MINIO_ROOT_PASSWORD": secret_key, "MINIO_UPDATE": "off", "MINIO_BROWSER": "off",
                      "MINIO_CALLHOME_ENABLE": "off"}
         command = [str(self.installed()), "server", "--quiet", "--address", f"127.0.0.1:{self.port}", "--certs-dir", "certs", "objects"]
-        self.serve(command, variables, lambda: self.request(""))
+        self.serve(command, variables, lambda: self.request("", "--user", f"{ACCESS_KEY}:{secret_key}"))
 
     def request(self, path: str, *options: str) -> str:
         return subprocess.run([*CURL, *options, self.url + path], check=True, capture_output=True, text=True).stdout

@@ -2,9 +2,11 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::time::Duration;
 
 use super::client::{Client, Membership, read};
+use super::health_rule::Wait;
 use super::trial::{PARTITIONS, Trial};
 use milena_net::connector::CallError;
 
@@ -60,6 +62,8 @@ struct Member {
     client: Client,
     membership: Membership,
     positions: BTreeMap<i32, i64>,
+    /// Set while no coordinator has processed a heartbeat.
+    wait: Option<Rc<Wait>>,
 }
 
 /// Consumes and commits the assigned partitions, and rejoins the group after being fenced.
@@ -71,6 +75,7 @@ pub(super) async fn consume_in_group(trial: &Trial, name: &str) {
             epoch: 0,
         },
         positions: BTreeMap::new(),
+        wait: None,
     };
     while member.client.find_coordinator(GROUP).await != Ok(0) {
         trial.sleep_random(1000).await;
@@ -79,7 +84,10 @@ pub(super) async fn consume_in_group(trial: &Trial, name: &str) {
         match trial.simulation.below(300) {
             0 => member.leave(trial).await,
             // Stall long enough for the session to expire and the partitions to be reassigned.
-            1 => trial.sleep_random_while_running(120_000).await,
+            1 => {
+                member.wait = None;
+                trial.sleep_random_while_running(120_000).await;
+            }
             2..10 if trial.cluster.is_healthy() => member.check_commits(trial).await,
             _ => {}
         }
@@ -125,6 +133,7 @@ impl Member {
     }
 
     async fn heartbeat(&mut self, trial: &Trial) {
+        self.wait.get_or_insert_with(|| Wait::begin("a heartbeat"));
         let owned: Vec<i32> = self.positions.keys().copied().collect();
         let topic = trial.topics.kept;
         let response = self
@@ -133,9 +142,10 @@ impl Member {
             .await;
         let Ok(response) = response else { return };
         match response.error_code {
-            0 => {}
+            0 => self.wait = None,
             // UNKNOWN_MEMBER_ID or FENCED_MEMBER_EPOCH.
             25 | 110 => {
+                self.wait = None;
                 (self.membership.epoch, self.positions) = (0, BTreeMap::new());
                 return;
             }

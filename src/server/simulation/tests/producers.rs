@@ -1,6 +1,7 @@
 //! The producer workloads of a trial.
 
 use super::client::Client;
+use super::health_rule::Wait;
 use super::history::{Action, Outcome, Part};
 use super::trial::{PARTITIONS, Trial};
 use milena_net::connector::CallError;
@@ -58,6 +59,7 @@ async fn send(
     let written: Vec<_> = values.iter().map(|value| (None, *value)).collect();
     let topic = trial.topics.kept;
     let partition = i32::try_from(partition).unwrap();
+    let _wait = Wait::begin("a write");
     loop {
         let now = trial.now();
         let result = client

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::health_rule::Wait;
 use super::history::Value;
 use crate::simulation::Simulation;
 use milena_net::connector::{Connector, ConnectorOptions, EncodedRequest};
@@ -61,6 +62,7 @@ impl RetryingClient {
         R: RequestResponsePair,
     {
         let body = encode_body(request, version).expect("the request encodes in this version");
+        let _wait = Wait::begin(std::any::type_name::<R>());
         let mut last = None;
         for tries in 1..=TRIES_MAX {
             let body = vec![body.clone()];

@@ -14,6 +14,7 @@ use super::client::{Client, Topic, Written, read};
 use super::config_appends::{AppendHistory, append_through};
 use super::delete_records::{ExpectedTrimmed, trim};
 use super::group_workload::{Commits, consume_in_group};
+use super::health_rule::{HealthCheck, Wait};
 use super::history::{Action, Offsets, Operation, Outcome, Part, Process, violations};
 use super::machines::{ClusterState, Machines};
 use super::overload::BURST_TOPIC;
@@ -213,7 +214,9 @@ pub(super) async fn consume(trial: &Trial, name: &str, partition: i32, mode: Rea
     let key = u32::try_from(partition).unwrap();
     let mut next = 0;
     let mut observers = std::collections::BTreeMap::new();
+    let mut waiting = None;
     while to_the_end || trial.is_running() {
+        waiting.get_or_insert_with(|| Wait::begin("a read"));
         let wait = Duration::from_secs(if to_the_end { 0 } else { 10 });
         let kept = trial.topics.kept;
         let fetched = async {
@@ -240,6 +243,9 @@ pub(super) async fn consume(trial: &Trial, name: &str, partition: i32, mode: Rea
         trial.record(*observer, Outcome::Ok, Action::Offsets(key, offsets));
         if mode != ReadMode::CatchUp || records.is_empty() {
             trial.record(process, Outcome::Ok, Action::Offsets(key, offsets));
+        }
+        if next_offset > next || next >= fetched.high_watermark {
+            waiting = None;
         }
         next = next_offset;
         if !records.is_empty() {
@@ -334,6 +340,11 @@ pub(super) fn run(seed: u64, draw_plan: DrawPlan, minutes: u64) -> TrialResult {
         let plan = draw_plan(&simulation);
         log::info!("{plan:?}");
         let duration = Duration::from_secs(60 * minutes);
+        let watched = HealthCheck::new(&simulation, 1 + seed as usize % plan.brokers());
+        spawn_local(async move {
+            let request = watched.find_unreported_stall().await;
+            panic!("health passes although a client is stuck: {request}");
+        });
         let trial = Box::pin(run_plan(simulation, plan, duration));
         tokio::time::timeout(duration + OVERTIME_MAX, trial)
             .await
@@ -395,6 +406,7 @@ async fn run_plan(simulation: Simulation, plan: Plan, duration: Duration) -> Tri
         machines.converge().await;
     }
     verify(&trial).await;
+    HealthCheck::new(&simulation, 1).assert_recovery().await;
     machines.refresh().await;
     machines.stop().await;
     let operations = trial.history.borrow().len();
