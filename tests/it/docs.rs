@@ -176,6 +176,19 @@ fn every_link_leads_to_an_existing_file_and_heading() {
 }
 
 #[test]
+fn every_kind_of_problem_is_listed_and_has_a_runbook() {
+    let reference = read("docs/reference/health.md");
+    for kind in milena::model::health::Kind::ALL {
+        assert!(
+            reference.contains(&format!("`{}`", kind.name())),
+            "{kind:?}"
+        );
+        let (page, anchor) = kind.runbook().split_once('#').unwrap();
+        assert!(has_anchor(&read(page), anchor), "{kind:?}");
+    }
+}
+
+#[test]
 fn the_index_lists_every_page() {
     let index = read("docs/README.md");
     let listed: Vec<PathBuf> = links(&index)
