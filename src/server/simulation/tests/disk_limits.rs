@@ -62,7 +62,11 @@ fn a_follower_with_a_full_disk_does_not_log_every_retry() {
         assert_ne!(warnings::containing("no space"), [""; 0]);
         warnings::capture();
         simulation.pass(Duration::from_secs(60)).await;
-        let lines = warnings::containing("");
+        // Each of the three nodes logs the full disk and the missing replicas once.
+        let problems = warnings::containing("runbook: ");
+        assert!(problems.len() <= 6, "{problems:?}");
+        let mut lines = warnings::containing("");
+        lines.retain(|line| !problems.contains(line));
         assert!(
             lines.len() <= 10,
             "{} lines: {:?}",
