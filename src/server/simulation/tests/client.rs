@@ -124,6 +124,7 @@ impl Client {
     /// Requests a producer id for an idempotent producer.
     pub(super) async fn new_producer(&self) -> Result<ProducerId, CallError> {
         let request = message!(InitProducerIdRequest {
+            transactional_id: None,
             transaction_timeout_ms: 60_000,
             producer_id: -1,
             producer_epoch: -1,
