@@ -8,6 +8,7 @@ use std::sync::Arc;
 use tokio::sync::Notify;
 
 use crate::affinity::Affinity;
+use crate::data::produce::producer_admission::ProducerAdmission;
 use crate::data::share::sessions::SessionOwner;
 use crate::quotas::Throttle;
 use milena_net::WaitingBytes;
@@ -62,8 +63,8 @@ pub struct Connection {
     is_node: Cell<bool>,
     /// Whether the request in flight may wait for long.
     pub(super) is_waiting: Cell<bool>,
-    /// Whether a batch on this connection may have been deferred, which later ones must not overtake.
-    pub(super) bars_new_producers: Cell<bool>,
+    /// The topics in which a batch may have been deferred, which later ones must not overtake.
+    pub(super) producer_admission: RefCell<ProducerAdmission>,
     /// Whether a compute thread has the batches of a Produce request, which no other may overtake.
     pub(super) is_validating: Cell<bool>,
     pub(super) affinity: RefCell<Affinity>,
@@ -94,7 +95,7 @@ impl Connection {
             catch_up_skipped_since: Cell::default(),
             is_node: Cell::new(false),
             is_waiting: Cell::new(false),
-            bars_new_producers: Cell::new(false),
+            producer_admission: RefCell::default(),
             is_validating: Cell::new(false),
             affinity: RefCell::default(),
             fetch_session: Cell::new(0),

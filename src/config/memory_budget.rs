@@ -26,6 +26,12 @@ impl MemoryBudget {
         usize::try_from((self.bytes / divisor).min(max)).unwrap_or(usize::MAX)
     }
 
+    /// The whole budget.
+    #[doc(hidden)]
+    pub fn total_bytes(self) -> usize {
+        self.part(1, u64::MAX)
+    }
+
     /// The most that one operation may buffer, such as a record that the cleaner decompresses.
     #[doc(hidden)]
     pub fn buffer_bytes(self) -> usize {

@@ -26,6 +26,7 @@ use self::batches::combine;
 pub use self::lineage::STORED_EPOCHS_MAX;
 use self::messages::{Request, Response, StateError};
 use self::truncation::UpgradeEpochs;
+use milena_wire::model::ledger::{Family, Level, largest_sum};
 use milena_wire::model::share::{
     EpochStarts, SharePartitionKey, ShareState, StateSummary, StateWrite,
 };
@@ -115,6 +116,23 @@ impl ShareStates {
     pub fn with_deleted_bytes_max(mut self, bytes: usize) -> ShareStates {
         self.deleted_bytes_max = bytes;
         self
+    }
+
+    /// Changes that limit, and returns the level of the deleted states.
+    pub fn limit_deleted_bytes(&mut self, bytes: usize) -> Level {
+        self.deleted_bytes_max = bytes;
+        Level {
+            is_blocking: self.deleted_bytes > bytes,
+            ..Level::new(self.deleted_bytes, bytes)
+        }
+    }
+
+    /// Returns the family of groups whose deleted states take the most memory, and its bytes.
+    pub fn largest_deleted(&self) -> Option<(String, usize)> {
+        let deleted = self.entries.iter().filter(|(_, it)| it.state.is_deleted);
+        let sizes =
+            deleted.map(|(key, _)| (Family::of(&key.group), DELETED_BYTES + key.group.len()));
+        largest_sum(sizes).map(|(family, bytes)| (family.to_string(), bytes))
     }
 
     fn is_full(&self) -> bool {

@@ -10,6 +10,7 @@
 mod add_partitions;
 mod end_txn;
 mod filter;
+mod finished;
 mod history;
 mod init_producer_id;
 pub mod messages;
@@ -20,6 +21,7 @@ use std::time::Duration;
 
 pub use self::end_txn::PendingMarkers;
 pub use self::filter::Filter;
+pub use self::finished::{Finished, early_retention};
 use self::history::History;
 pub use self::history::MissingMarker;
 use self::messages::{Description, Reply, Request, TransactionError};

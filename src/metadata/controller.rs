@@ -36,6 +36,7 @@ mod unclean_recovery;
 
 pub use self::features::{FeatureUpdate, UpgradeType};
 pub use candidates::{LogEndReport, ReportedReplica};
+pub use capacity::{Capacity, PARTITIONS_MAX, SETTINGS_BYTES_MAX};
 pub use features::{
     FEATURES, GROUP_VERSION, METADATA_VERSION, METADATA_VERSION_MAX, METADATA_VERSION_MIN,
     RECORDS_VERSION, RECORDS_VERSION_MAX, SHARE_VERSION, STREAMS_VERSION, TRANSACTION_VERSION,
@@ -56,7 +57,7 @@ pub use sessions::{HeartbeatOutcome, Sessions};
 pub use unclean_elections::UncleanElection;
 pub use unclean_recovery::{ELECTION_INTERVAL, REPORT_TIMEOUT};
 
-use capacity::Usage;
+use capacity::{Refusals, Usage};
 use colliding_names::CollidingNames;
 use operations::OperationsState;
 use unclean_recovery::RecoveryState;
@@ -102,6 +103,7 @@ pub struct Controller {
     names: CollidingNames,
     /// The replica counts and the settings memory of `planned`.
     usage: Usage,
+    refusals: Refusals,
     operations: OperationsState,
     recovery: RecoveryState,
     tier_gaps: remote_logs::TierGaps,
@@ -126,6 +128,7 @@ impl Controller {
             stale: false,
             names: CollidingNames::default(),
             usage: Usage::default(),
+            refusals: Refusals::default(),
             operations: OperationsState::default(),
             recovery: RecoveryState::default(),
             tier_gaps: remote_logs::TierGaps::default(),
@@ -137,6 +140,7 @@ impl Controller {
     /// for those.
     pub fn handle(&mut self, request: Request, random: Random<'_>) -> Plan {
         self.refresh();
+        let refusals = is_dry_run(&request).then(|| self.refusals.clone());
         let mut planner = Planner {
             controller: self,
             random,
@@ -144,6 +148,9 @@ impl Controller {
         };
         let reply = planner.plan(request);
         let records = planner.records;
+        if let Some(refusals) = refusals {
+            self.refusals = refusals;
+        }
         self.uncommitted += records.len();
         Plan { records, reply }
     }
@@ -204,6 +211,17 @@ impl Controller {
             self.usage = Usage::of(&self.planned);
             self.stale = false;
         }
+    }
+}
+
+/// Whether a request only validates, so that its refusal is not a problem of the cluster.
+fn is_dry_run(request: &Request) -> bool {
+    match request {
+        Request::CreateTopics { validate_only, .. }
+        | Request::CreatePartitions { validate_only, .. }
+        | Request::AlterConfigs { validate_only, .. }
+        | Request::AlterClientQuotas { validate_only, .. } => *validate_only,
+        _ => false,
     }
 }
 

@@ -3,6 +3,7 @@
 //!
 //! On the listener that other brokers use, a connection beyond the limits is put on [`standby`].
 
+mod levels;
 mod standby;
 
 use std::collections::HashMap;

@@ -5,6 +5,7 @@
 //! `PUBLICATION_DEADLINE`.
 
 mod delayed_elections;
+mod limits;
 mod liveness;
 mod operations;
 mod sliced_requests;
@@ -27,6 +28,7 @@ use milena_actors::control_plane::{ControllerRequest, ControllerUnavailable};
 use milena_actors::runtime::panic_watch::PanicWatch;
 use milena_metadata::controller::{Controller, Leadership, Pipeline, Reply, Request, Step};
 use milena_metadata::{Image, MetadataRecord};
+use milena_telemetry::problems::Problems;
 use operations::Operations;
 
 /// A proposal needs one flush and one round trip. After this long, its outcome counts as unknown.
@@ -111,6 +113,7 @@ pub struct ControllerActor {
     /// The requests that the active controller submits to itself, with their intervals.
     periodic: Vec<(Duration, fn() -> Request)>,
     unclean_elections: Counter,
+    problems: Option<Problems>,
     /// How many large requests are in progress.
     sliced_requests: usize,
     /// How many requests wait for the reports of brokers.
@@ -128,6 +131,12 @@ impl ControllerActor {
     /// Sets the counter of the unclean elections that are committed while this node leads.
     pub fn counting_unclean_elections(mut self, counter: Counter) -> ControllerActor {
         self.unclean_elections = counter;
+        self
+    }
+
+    /// Reports the limits on metadata to this table while this node leads.
+    pub fn reporting_limits(mut self, problems: Problems) -> ControllerActor {
+        self.problems = Some(problems);
         self
     }
 
@@ -159,6 +168,7 @@ impl ControllerActor {
             operations: None,
             periodic: Vec::new(),
             unclean_elections: Counter::default(),
+            problems: None,
             sliced_requests: 0,
             delayed_elections: 0,
             _watch: watch,
@@ -311,6 +321,9 @@ impl Actor for ControllerActor {
 
     fn started(&mut self, ctx: &mut Context<Self>) {
         self.schedule_operations(ctx);
+        if let Some(problems) = &self.problems {
+            limits::watch(problems, ctx);
+        }
         for (interval, request) in self.periodic.clone() {
             ctx.run_interval(interval, move |actor, ctx| {
                 if actor.pipeline.leads() {

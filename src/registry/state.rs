@@ -95,6 +95,12 @@ impl Registry {
         self.bytes
     }
 
+    /// Returns each subject with the memory of its versions.
+    pub fn subject_bytes(&self) -> impl Iterator<Item = (&str, usize)> {
+        let subjects = self.subjects.iter();
+        subjects.map(|(name, versions)| (&**name, versions.iter().map(Version::bytes).sum()))
+    }
+
     /// Keeps new ids above those of an earlier replay, whose log may since have been truncated.
     pub fn continue_ids_of(&mut self, earlier: &Registry) {
         for (context, id) in &earlier.last_ids {

@@ -90,6 +90,7 @@ mod running;
 mod share_partitions;
 mod share_state;
 mod startup;
+mod state_limits;
 mod tier_guard;
 mod tier_reader;
 mod tier_tasks;

@@ -7,6 +7,8 @@ pub mod cleaner_metrics;
 pub mod connection_metrics;
 pub mod exposition;
 pub mod kafka_loggers;
+#[doc(hidden)]
+pub mod limits;
 pub mod log_levels;
 pub mod log_setup;
 #[doc(hidden)]

@@ -44,6 +44,13 @@ impl MemoryMetrics {
         self.pools().insert(name, Pool { limit, used });
     }
 
+    /// Changes the limit of a pool, if it has been added.
+    pub fn set_limit(&self, name: &str, limit: u64) {
+        if let Some(pool) = self.pools().get_mut(name) {
+            pool.limit = Some(limit);
+        }
+    }
+
     fn pools(&self) -> MutexGuard<'_, BTreeMap<&'static str, Pool>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }

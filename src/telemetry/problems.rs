@@ -40,7 +40,7 @@ struct Sources {
     next_alarm: u64,
     /// The problems that end by themselves, each with its deadline.
     expiring: Vec<(Raised, Instant)>,
-    checks: BTreeMap<&'static str, Check>,
+    checks: BTreeMap<String, Check>,
 }
 
 /// The problems that the components of a node raise. Clones share them.
@@ -85,12 +85,10 @@ impl Problems {
     ///
     /// It is called on any thread, for each health check and every few seconds. It must be quick,
     /// and must not keep the actors, files or metrics of a stopped broker alive.
-    pub fn add_check(
-        &self,
-        name: &'static str,
-        check: impl Fn() -> Vec<Problem> + Send + Sync + 'static,
-    ) {
-        self.sources().checks.insert(name, Arc::new(check));
+    pub fn add_check(&self, name: &str, check: impl Fn() -> Vec<Problem> + Send + Sync + 'static) {
+        self.sources()
+            .checks
+            .insert(name.to_owned(), Arc::new(check));
     }
 
     /// Returns the current problems of `node`, whose wall clock shows `wall`.

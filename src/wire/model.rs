@@ -8,6 +8,8 @@ mod explanation;
 #[doc(hidden)]
 pub mod health;
 mod ids;
+#[doc(hidden)]
+pub mod ledger;
 mod log_ids;
 mod offset_reset;
 #[doc(hidden)]

@@ -1,53 +1,52 @@
 //! Limits the number of groups, or of transactional ids, on a broker.
-
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+//!
+//! The ledger counts bytes, so that a large entry counts as several and a compact one as a part.
 
 use milena_wire::model::RecentCount;
+use milena_wire::model::ledger::{Family, Holding, Ledger, Level};
+
+/// The memory that one entry stands for.
+pub(crate) const ENTRY_BYTES: usize = 512;
+
+/// The reservation of one group or id in bytes, released on drop.
+pub(crate) type QuotaPermit = Holding<Family>;
 
 /// A broker-wide count of entries with an upper limit. Clones share the count.
 #[derive(Debug, Clone)]
 pub struct EntryQuota {
-    held: Arc<AtomicUsize>,
-    max: usize,
+    pub(crate) bytes: Ledger<Family>,
     decisions: RecentCount,
 }
 
 impl EntryQuota {
     pub fn new(max: usize) -> EntryQuota {
         EntryQuota {
-            held: Arc::default(),
-            max,
+            bytes: Ledger::new(max.saturating_mul(ENTRY_BYTES)),
             decisions: RecentCount::default(),
         }
     }
 
-    /// Reserves `entries`, or returns `None` if they exceed the limit.
-    pub(crate) fn try_acquire(&self, entries: usize) -> Option<QuotaPermit> {
-        let add = |held: usize| held.checked_add(entries).filter(|sum| *sum <= self.max);
-        self.held
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, add)
-            .ok()
-            .map(|_| self.permit(entries))
+    pub fn set_max(&self, max: usize) {
+        self.bytes.set_max(max.saturating_mul(ENTRY_BYTES));
     }
 
-    /// Reserves `entries` regardless of the limit, for state loaded from the log.
-    pub(crate) fn acquire_loaded(&self, entries: usize) -> QuotaPermit {
-        self.held.fetch_add(entries, Ordering::Relaxed);
-        self.permit(entries)
+    /// Reserves `bytes` for a name, or returns `None` if its family may not grow.
+    pub(crate) fn try_acquire(&self, name: &str, bytes: usize) -> Option<QuotaPermit> {
+        let mut permit = self.bytes.open_named(name);
+        permit.try_add(bytes).then_some(permit)
     }
 
-    fn permit(&self, entries: usize) -> QuotaPermit {
-        QuotaPermit {
-            held: Arc::clone(&self.held),
-            entries,
-        }
+    /// Reserves `bytes` regardless of the limit, for state loaded from the log.
+    pub(crate) fn acquire_loaded(&self, name: &str, bytes: usize) -> QuotaPermit {
+        let mut permit = self.bytes.open_named(name);
+        permit.resize(bytes);
+        permit
     }
 
-    /// Whether a permit may be resized to `entries`. Existing permits may grow to twice the limit,
+    /// Whether a permit may be resized to `bytes`. Existing permits may grow to twice the limit,
     /// so that they keep working when new ones are refused.
-    pub(crate) fn allows_resize(&self, permit: &QuotaPermit, entries: usize) -> bool {
-        entries <= permit.entries || self.held() / 2 < self.max
+    pub(crate) fn allows_resize(&self, permit: &QuotaPermit, bytes: usize) -> bool {
+        bytes <= permit.amount() || self.bytes.level().percent() < 200
     }
 
     /// Returns the budget that the `milena why` histories of all entries share.
@@ -57,29 +56,21 @@ impl EntryQuota {
 
     /// Returns the number of reserved entries.
     pub fn held(&self) -> usize {
-        self.held.load(Ordering::Relaxed)
+        self.level().used
     }
-}
 
-/// The reservation of one group or id, released on drop. A large one counts as several entries.
-#[derive(Debug)]
-pub(crate) struct QuotaPermit {
-    held: Arc<AtomicUsize>,
-    entries: usize,
-}
-
-impl QuotaPermit {
-    pub(crate) fn resize(&mut self, entries: usize) {
-        if entries != self.entries {
-            self.held.fetch_add(entries, Ordering::Relaxed);
-            self.held.fetch_sub(self.entries, Ordering::Relaxed);
-            self.entries = entries;
+    /// Returns the level in entries.
+    pub fn level(&self) -> Level {
+        let bytes = self.bytes.level();
+        Level {
+            refusals: bytes.refusals,
+            ..Level::new(bytes.used.div_ceil(ENTRY_BYTES), bytes.max / ENTRY_BYTES)
         }
     }
-}
 
-impl Drop for QuotaPermit {
-    fn drop(&mut self) {
-        self.resize(0);
+    /// Returns the family with the most entries, and their number.
+    pub fn largest(&self) -> Option<(String, usize)> {
+        let (family, bytes) = self.bytes.largest()?;
+        Some((family.to_string(), bytes.div_ceil(ENTRY_BYTES)))
     }
 }

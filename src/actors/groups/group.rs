@@ -90,7 +90,7 @@ impl GroupActor {
     pub(super) fn new(parts: GroupParts) -> GroupActor {
         let on_panic = Arc::clone(&parts.context.settings.on_panic);
         GroupActor {
-            memory: parts.context.settings.memory.reservation(),
+            memory: parts.context.settings.memory.reservation(&parts.id),
             id: parts.id,
             group: parts.group,
             context: parts.context,
@@ -202,6 +202,7 @@ impl GroupActor {
             Requester::Other => memory.try_cover(size),
         };
         if !may_grow {
+            self.context.settings.memory.count_refusal();
             self.context.warnings.warn(format_args!(
                 "group {} may not grow to {size} bytes, because the groups on this broker hold {}; delete unused groups, or raise milena.group.state.bytes.max",
                 shown(&self.id),

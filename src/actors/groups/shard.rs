@@ -27,7 +27,7 @@ use super::uncommitted_markers::UncommittedMarkers;
 use crate::coordinator::append_queue::AppendQueue;
 use crate::coordinator::host::{Resign, ShardArgs};
 use crate::coordinator::log_replay::ReplayLimits;
-use crate::coordinator::quota::QuotaPermit;
+use crate::coordinator::quota::{ENTRY_BYTES, QuotaPermit};
 use crate::coordinator::shard_log::{Loaded, Shard, ShardLog, ShardState};
 use crate::partition::messages::{HighWatermarkMoved, PartitionRequest, WriteMarker};
 use crate::runtime::gather::{Slot, gather};
@@ -141,7 +141,9 @@ impl GroupShardActor {
             if !may_create(&request) {
                 return slot.reply(self.reply_for_missing_group(id, request));
             }
-            let Some(permit) = self.context.settings.quota.try_acquire(1) else {
+            let quota = &self.context.settings.quota;
+            let Some(permit) = quota.try_acquire(&id, ENTRY_BYTES) else {
+                quota.bytes.count_refusal();
                 return slot.reply(Reply::Failed(GroupError::TooManyGroups));
             };
             let group = Group::new(Arc::clone(&id), self.context.group_config(&id));
@@ -334,7 +336,7 @@ impl Shard for GroupShardActor {
         self.loaded_end = loaded.end;
         self.transactions = transactions;
         for (id, group) in in_order(groups.into_iter()) {
-            let permit = self.context.settings.quota.acquire_loaded(1);
+            let permit = self.context.settings.quota.acquire_loaded(&id, ENTRY_BYTES);
             self.start_group(id, group, permit, ctx);
         }
     }

@@ -69,7 +69,7 @@ pub enum WriteError {
     NotInTransaction(TransactionError),
     /// There is no memory for the state of another producer. Nothing was stored.
     #[error(
-        "the state of idempotent producers has reached milena.producer.state.bytes.max; raise it, or wait until idle producers expire"
+        "the topic's idempotent producers have used up their share of milena.producer.state.bytes.max; raise it, or wait until idle producers expire"
     )]
     ProducerStateFull,
     /// The batch was appended locally but did not meet its `acks`. Never [`WriteOutcome::Done`].

@@ -87,7 +87,7 @@ impl LogDirActor {
 
     /// Expires producers without waiting for the next retention check, if their memory is scarce.
     fn release_producers(&mut self, _: &mut Context<Self>) {
-        if self.dir.device.producer_memory().is_scarce() {
+        if self.dir.device.producer_memory().select_evicted_topics() {
             for (_, log) in self.dir.logs.list() {
                 log.actor.do_send(ExpireProducers);
             }

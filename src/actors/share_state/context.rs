@@ -5,10 +5,12 @@ use std::time::Duration;
 use crate::coordinator::log_replay::ReplayLimits;
 use crate::coordinator::peers::{Call, Peers};
 use crate::coordinator::shard_metadata::ShardMetadata;
+use crate::groups::memory::GroupMemory;
 use crate::partition::host::PartitionRouter;
 use crate::runtime::clock::Clock;
 use crate::runtime::panic_watch::OnPanic;
 use milena_coordination::share_state::truncation::UpgradeEpochs;
+use milena_telemetry::problems::Problems;
 use milena_telemetry::share_state_metrics::ShareStateMetrics;
 use milena_wire::model::{BrokerId, Uuid};
 use milena_wire::protocol::messages::OffsetForLeaderEpochRequest;
@@ -25,10 +27,19 @@ pub struct ShardContext {
     pub(super) codec: Codec,
     pub(super) replay_limits: ReplayLimits,
     pub(super) updates_per_snapshot: u32,
-    pub(super) deleted_bytes_max: usize,
+    pub(super) group_memory: GroupMemory,
+    pub(super) shards: usize,
+    pub(super) problems: Problems,
     pub(super) upgrade_epochs: UpgradeEpochs,
     pub(super) write_timeout: Duration,
     pub(super) prune_interval: Duration,
     pub(super) metrics: ShareStateMetrics,
     pub(super) on_panic: OnPanic,
+}
+
+impl ShardContext {
+    /// Returns the memory for the deleted states of one shard.
+    pub(super) fn deleted_bytes_max(&self) -> usize {
+        self.group_memory.level().setting / self.shards.max(1)
+    }
 }

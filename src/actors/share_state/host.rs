@@ -11,12 +11,14 @@ use crate::coordinator::host::{Coordinator, ShardArgs, ShardHost};
 use crate::coordinator::log_replay::ReplayLimits;
 use crate::coordinator::peers::{PeerSettings, Peers};
 use crate::coordinator::shard_metadata::ShardMetadata;
+use crate::groups::memory::GroupMemory;
 use crate::partition::host::{HostIndex, PartitionRouter};
 use crate::partition::settings::SettingsSource;
 use crate::runtime::clock::Clock;
 use crate::runtime::panic_watch::OnPanic;
 use milena_coordination::share_state::truncation::UpgradeEpochs;
 use milena_metadata::{Delta, Image};
+use milena_telemetry::problems::Problems;
 use milena_telemetry::share_state_metrics::ShareStateMetrics;
 use milena_wire::model::{BrokerId, SHARE_GROUP_STATE, Uuid};
 use milena_wire::record::Codec;
@@ -39,8 +41,11 @@ pub struct ShareStateSettings {
     pub decompressed_bytes_max: usize,
     /// `share.coordinator.snapshot.update.records.per.snapshot`.
     pub updates_per_snapshot: u32,
-    /// The memory for the deleted states of one shard.
-    pub deleted_bytes_max: usize,
+    /// Its limit also applies to the deleted states of all shards together.
+    pub group_memory: GroupMemory,
+    /// `share.coordinator.state.topic.num.partitions`.
+    pub shards: usize,
+    pub problems: Problems,
     /// `share.coordinator.write.timeout.ms`.
     pub write_timeout: Duration,
     /// `milena.share.state.prune.interval.ms`.
@@ -76,7 +81,9 @@ impl ShareStateHost {
                 decompressed_bytes_max: settings.decompressed_bytes_max,
             },
             updates_per_snapshot: settings.updates_per_snapshot,
-            deleted_bytes_max: settings.deleted_bytes_max,
+            group_memory: settings.group_memory,
+            shards: settings.shards,
+            problems: settings.problems,
             write_timeout: settings.write_timeout,
             prune_interval: settings.prune_interval,
             upgrade_epochs: settings.upgrade_epochs,

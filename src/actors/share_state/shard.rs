@@ -29,6 +29,7 @@ use crate::runtime::panic_watch::PanicWatch;
 use milena_coordination::share_state::ShareStates;
 use milena_coordination::share_state::messages::{Request, Response, StateError};
 use milena_coordination::share_state::truncation::LogCheck;
+use milena_telemetry::limits::{Limit, LimitAlarm};
 use milena_wire::CollectTree as _;
 use milena_wire::model::share::SharePartitionKey;
 use milena_wire::model::{BrokerId, Moment, Offset, SHARE_GROUP_STATE, shown};
@@ -446,6 +447,15 @@ impl ShareStateShard {
         }
     }
 
+    /// Applies the current limit of deleted states, and reports their use of it.
+    fn apply_limit(&mut self, alarm: &mut LimitAlarm) {
+        let mut level = self
+            .states
+            .limit_deleted_bytes(self.context.deleted_bytes_max());
+        level.setting = self.context.group_memory.level().setting;
+        alarm.report(level, &|| self.states.largest_deleted());
+    }
+
     /// Advances the log start offset. A failure only leaves records for the next advance.
     fn delete_records(&mut self, before: Offset) {
         self.pruned = before;
@@ -495,7 +505,7 @@ impl Shard for ShareStateShard {
 
     fn loader(&self) -> (ShareStates, ReplayLimits) {
         let states = ShareStates::new(self.context.updates_per_snapshot)
-            .with_deleted_bytes_max(self.context.deleted_bytes_max)
+            .with_deleted_bytes_max(self.context.deleted_bytes_max())
             .with_upgrade_epochs(self.context.upgrade_epochs.clone());
         (states, self.context.replay_limits)
     }
@@ -511,8 +521,15 @@ impl Shard for ShareStateShard {
         self.delete_orphans();
         self.append_next(ctx);
         self.check_logs(ctx);
-        ctx.run_interval(self.context.prune_interval, |shard, ctx| {
+        let limit = Limit::new(
+            "milena.group.state.bytes.max",
+            "bytes for one shard's deleted share-partitions",
+            "reuse share groups and wait five minutes",
+        );
+        let mut alarm = limit.alarm(&self.context.problems);
+        ctx.run_interval(self.context.prune_interval, move |shard, ctx| {
             if shard.log.is_serving() {
+                shard.apply_limit(&mut alarm);
                 shard.prune();
                 shard.delete_orphans();
                 shard.append_next(ctx);

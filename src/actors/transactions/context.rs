@@ -29,6 +29,8 @@ pub struct TransactionSettings {
     pub expiry_interval: Duration,
     /// `transactional.id.expiration.ms`.
     pub expiration: Duration,
+    /// `milena.transactional.id.expiration.min.ms`.
+    pub expiration_min: Duration,
     /// `request.timeout.ms`: how long a reply waits for its record to be committed.
     pub commit_timeout: Duration,
     /// `milena.decompressed.bytes.max`.

@@ -16,7 +16,8 @@ use std::time::Duration;
 
 use actix::prelude::*;
 
-use self::entry::{Next, Step, Then, TransactionEntry, quota_entries};
+use self::entry::{Next, Step, Then, TransactionEntry, quota_bytes};
+use self::retention::CompactIds;
 use super::context::TransactionContext;
 use super::loader::TransactionLoader;
 use super::markers::Job;
@@ -28,13 +29,13 @@ use crate::coordinator::shard_log::{AppendFailure, Loaded, Shard, ShardLog, Shar
 use crate::partition::messages::HighWatermarkMoved;
 use crate::runtime::gather::Slot;
 use crate::runtime::panic_watch::PanicWatch;
-use milena_coordination::transaction::Transaction;
 use milena_coordination::transaction::messages::{Reply, Request, Summary, TransactionError};
 use milena_wire::model::{Moment, Offset, TRANSACTION_STATE, Timestamp, shown};
 use milena_wire::protocol::transaction_state::{Record, TransactionState, encode};
 use milena_wire::record::Codec;
 
 mod entry;
+mod retention;
 
 /// The backoff before retrying the append that completes a transaction.
 const COMPLETE_RETRY_BACKOFF: Duration = Duration::from_secs(1);
@@ -60,6 +61,7 @@ enum Held {
 pub struct TransactionShardActor {
     context: Rc<TransactionContext>,
     ids: BTreeMap<Arc<str>, TransactionEntry>,
+    compact: CompactIds,
     appends: AppendQueue<Step>,
     /// The offset after the last appended or loaded record.
     appended: Offset,
@@ -80,6 +82,7 @@ impl TransactionShardActor {
         let name = format!("shard of {}", log.name());
         TransactionShardActor {
             ids: BTreeMap::new(),
+            compact: CompactIds::default(),
             appends: AppendQueue::new(Codec::None, context.metadata.bytes_max()),
             appended: Offset::ZERO,
             held: BTreeMap::new(),
@@ -96,26 +99,21 @@ impl TransactionShardActor {
             let error = TransactionError::InvalidTransactionalId;
             return call.slot.reply(Reply::Failed(error));
         }
+        self.restore(&id);
         if !self.ids.contains_key(&id) {
-            let begins = matches!(call.request, Request::InitProducerId(_)) && call.fresh.is_some();
-            if !begins {
+            let (Request::InitProducerId(request), Some(_)) = (&call.request, call.fresh) else {
                 let reply = entry::reply_for_unknown_id(&call);
                 return call.slot.reply(reply);
-            }
-            let quota = &self.context.settings.quota;
-            let Some(permit) = quota.try_acquire(quota_entries(&id, None)) else {
-                let error = TransactionError::TooManyIds;
-                return call.slot.reply(Reply::Failed(error));
             };
-            let decisions = quota.decisions();
-            let entry =
-                TransactionEntry::new(Transaction::default(), Offset::ZERO, permit, decisions);
-            self.ids.insert(Arc::clone(&id), entry);
+            if let Err(error) = self.admit(&id, request, ctx) {
+                return call.slot.reply(Reply::Failed(error));
+            }
         }
         if let Request::Explain { named } = call.request {
             // Reply without waiting for a commit, because a stuck commit may be the thing to
             // explain.
-            return call.slot.reply(self.explain(&id, named));
+            call.slot.reply(self.explain(&id, named));
+            return self.compact(&id, self.context.clock.wall());
         }
         let until = call.until;
         if let Some(entry) = self.ids.get_mut(&id) {
@@ -166,6 +164,8 @@ impl TransactionShardActor {
             self.store(step, ctx);
         } else if self.ids.get(id).is_some_and(TransactionEntry::is_over) {
             self.ids.remove(id);
+        } else {
+            self.compact(id, wall);
         }
     }
 
@@ -217,10 +217,11 @@ impl TransactionShardActor {
         {
             return self.reject(step, TransactionError::TooLarge, ctx);
         }
-        let entries = quota_entries(&step.record.id, value);
+        let bytes = value.map_or(0, |_| quota_bytes(&step.record.id, value));
         let quota = &self.context.settings.quota;
         let entry = self.ids.get(&step.record.id);
-        if entry.is_some_and(|entry| !quota.allows_resize(&entry.permit, entries)) {
+        if entry.is_some_and(|entry| !quota.allows_resize(&entry.permit, bytes)) {
+            quota.bytes.count_refusal();
             // The producer retries, and other transactions end meanwhile.
             return self.reject(step, TransactionError::ConcurrentTransactions, ctx);
         }
@@ -469,12 +470,14 @@ impl Shard for TransactionShardActor {
         for (id, mut transaction) in transactions {
             transaction.handle_loaded(wall);
             let is_completing = transaction.pending_markers().is_some();
-            let permit = quota.acquire_loaded(quota_entries(&id, transaction.value()));
+            let permit = quota.acquire_loaded(&id, quota_bytes(&id, transaction.value()));
             let entry = TransactionEntry::new(transaction, loaded.end, permit, &decisions);
             self.ids.insert(Arc::clone(&id), entry);
             // The previous coordinator may not have written all markers.
             if is_completing {
                 self.hold(loaded.end, Held::Markers(id), ctx);
+            } else {
+                self.compact_loaded(&id, wall);
             }
         }
         self.release(ctx);
@@ -490,10 +493,12 @@ impl Actor for TransactionShardActor {
         ctx.run_interval(settings.time_out_interval, |shard, ctx| {
             shard.expire_held_replies();
             shard.sweep(ctx, TransactionEntry::time_out);
+            shard.make_room(ctx);
         });
         let expiration = settings.expiration;
         ctx.run_interval(settings.expiry_interval, move |shard, ctx| {
             shard.sweep(ctx, |entry, id, now| entry.expire(id, now, expiration));
+            shard.expire_compact(ctx);
         });
     }
 }
@@ -521,10 +526,12 @@ impl Handler<ListTransactions> for TransactionShardActor {
             None if self.log.is_resigned() => {}
             None => {
                 let wall = self.context.clock.wall();
+                let compact = self.compact.transactions();
                 let list = self
                     .ids
                     .iter()
                     .filter_map(|(id, entry)| filter.summary(id, &entry.transaction, wall))
+                    .chain(compact.filter_map(|(id, it)| filter.summary(id, &it, wall)))
                     .collect();
                 let deadline = self.context.clock.now() + self.context.settings.commit_timeout;
                 self.hold(self.appended, Held::List(deadline, slot, list), ctx);
@@ -560,6 +567,7 @@ impl Handler<Resign> for TransactionShardActor {
     fn handle(&mut self, _: Resign, ctx: &mut Context<Self>) {
         self.log.resign();
         self.ids.clear();
+        self.compact = CompactIds::default();
         self.held.clear();
         self.appends.clear(drop);
         if !self.appends.is_in_flight() {

@@ -1,6 +1,7 @@
 //! Tests of transaction shards with real partitions, without a broker.
 
 mod fixture;
+mod limits;
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -177,7 +178,9 @@ async fn id_limit_rejects_only_new_ids() {
     tokio::time::pause();
     let fixture = TransactionFixture::start(memory(), &[]).await;
     for number in 0..IDS_MAX {
-        fixture.begin(&format!("id-{number}")).await;
+        let id = format!("id-{number}");
+        let producer = fixture.begin(&id).await;
+        assert_eq!(fixture.add(&id, producer).await, added());
     }
     let refused = fixture
         .call_with("more", begin(), Some(ProducerId(99)))

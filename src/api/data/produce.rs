@@ -6,6 +6,7 @@
 //! the batches are sent, so requests take effect in order. While the handler waits for the replicas, it
 //! keeps no part of the frame, whose memory other requests need.
 
+pub(crate) mod producer_admission;
 mod rejections;
 mod schema_ids;
 mod validation;
@@ -30,7 +31,7 @@ use milena_metadata::Image;
 use milena_net::LocalBoxFuture;
 use milena_net::Reply;
 use milena_replication::Acks;
-use milena_wire::model::{ErrorCode, Moment, shown};
+use milena_wire::model::{ErrorCode, Moment, TopicId, shown};
 use milena_wire::protocol::produce::{PartitionResult, ProduceEncoder, ProduceRequest};
 use milena_wire::protocol::{NodeEndpoint, ProtocolError, RequestHead, TopicKey};
 use milena_wire::record::ValidBatch;
@@ -129,7 +130,7 @@ async fn append_in_slices(
         rejections.extend(slice.rejections);
         let gathered = append(gateway, context, &request, transaction, slice.valid);
         if defers_batch {
-            context.connection.bars_new_producers.set(true);
+            context.connection.producer_admission.borrow_mut().bar_all();
         }
         let Some(rest) = rest else {
             return Ok(PendingProduce {
@@ -186,22 +187,16 @@ async fn respond(
     reply
 }
 
-/// Whether the batches of a request may add producers to their partitions.
-///
-/// A partition accepts any sequence from an unknown producer, so a batch must not overtake a
-/// refused one. After the producer state was full, or the schema registry unavailable, the result
-/// therefore stays `false` for the rest of a connection.
-fn may_add_producers(gateway: &Gateway, context: &RequestContext) -> bool {
-    let is_barred = &context.connection.bars_new_producers;
-    is_barred.set(is_barred.get() || gateway.data.producers.is_full());
-    !is_barred.get()
-}
-
 /// Logs the refusal of a producer. If there is room for it by now, closes the connection, so that
 /// the client sends all unacknowledged batches again, in order.
 fn after_refused_producer(gateway: &Gateway, context: &RequestContext, reply: Reply) -> Reply {
+    let memory = &gateway.data.producers;
+    let admission = context.connection.producer_admission.borrow();
+    if admission.is_limited(memory) {
+        memory.ledger().count_refusal();
+    }
     match reply {
-        Reply::Respond(response) if !gateway.data.producers.is_full() => {
+        Reply::Respond(response) if admission.is_outdated(memory) => {
             let reason = "its write was rejected while milena.producer.state.bytes.max was reached or the schema registry was unavailable; it can reconnect and retry now";
             Reply::RespondAndClose(response, reason.to_owned())
         }
@@ -226,9 +221,11 @@ fn append(
 ) -> Gathered<AppendReply> {
     let acks = acks(request.acks).unwrap_or(Acks::Leader);
     let deadline = deadline(&gateway.data, request.timeout_ms);
-    let may_add_producer = may_add_producers(gateway, context);
-    let append = |batch: ValidBatch, slot| Append {
-        may_add_producer,
+    let admission = &context.connection.producer_admission;
+    let append = |(topic, batch): (TopicId, ValidBatch), slot| Append {
+        may_add_producer: admission
+            .borrow_mut()
+            .admits(topic, &gateway.data.producers),
         transaction: transaction
             .filter(|_| batch.header.is_transactional())
             .cloned(),
@@ -239,7 +236,8 @@ fn append(
         slot,
     };
     count_traffic(gateway, context, &valid);
-    send(gateway, valid.len(), valid.into_iter(), append)
+    let batches = valid.into_iter().map(|(key, batch)| (key, (key.0, batch)));
+    send(gateway, batches.len(), batches, append)
 }
 
 /// Returns the request's transaction, if it has a transactional id, after authorizing that id.

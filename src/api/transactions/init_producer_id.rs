@@ -102,7 +102,7 @@ async fn of_transactional_id(
             // The response has no field for a message.
             if matches!(error, TransactionError::TooManyIds) {
                 gateway.warnings.warn(format_args!(
-                    "transactional id {} is rejected: {error}; raise it, or lower transactional.id.expiration.ms",
+                    "transactional id {} is rejected: {error}; milena cluster health names the largest holder and the remedy",
                     shown(id)
                 ));
             }

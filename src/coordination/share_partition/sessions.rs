@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use milena_wire::model::TopicId;
+use milena_wire::model::ledger::{Level, largest_sum};
 
 /// The epoch of the request that opens a session.
 pub const INITIAL_EPOCH: i32 = 0;
@@ -63,6 +64,13 @@ struct Session {
     partitions: Arc<[Partition]>,
 }
 
+/// The two limits of a broker's sessions.
+#[derive(Debug, Clone, Copy)]
+pub enum SessionLimit {
+    Sessions,
+    Partitions,
+}
+
 /// The open sessions.
 #[derive(Debug)]
 pub struct ShareSessions {
@@ -71,6 +79,8 @@ pub struct ShareSessions {
     partitions_max: usize,
     partition_count: usize,
     connection_count: u64,
+    /// How often each [`SessionLimit`] has refused or evicted a session.
+    refusals: [u64; 2],
 }
 
 impl ShareSessions {
@@ -83,12 +93,34 @@ impl ShareSessions {
             partitions_max,
             partition_count: 0,
             connection_count: 0,
+            refusals: [0; 2],
         }
     }
 
     /// Returns the number of open sessions.
     pub fn count(&self) -> usize {
         self.sessions.len()
+    }
+
+    /// Returns the use of a limit.
+    pub fn level(&self, limit: SessionLimit) -> Level {
+        let level = match limit {
+            SessionLimit::Sessions => Level::new(self.count(), self.sessions_max),
+            SessionLimit::Partitions => Level::new(self.partition_count, self.partitions_max),
+        };
+        Level {
+            refusals: self.refusals[limit as usize],
+            ..level
+        }
+    }
+
+    /// Returns the group that has the most of a limit, and its amount.
+    pub fn largest(&self, limit: SessionLimit) -> Option<(String, usize)> {
+        let amounts = self.sessions.iter().map(|(key, session)| match limit {
+            SessionLimit::Sessions => (&key.group, 1),
+            SessionLimit::Partitions => (&key.group, session.partitions.len()),
+        });
+        largest_sum(amounts).map(|(group, amount)| (format!("group {group}"), amount))
     }
 
     /// Returns an id that no other connection has.
@@ -137,8 +169,10 @@ impl ShareSessions {
         let count = self.sessions.len() + usize::from(replaced.is_none());
         let excess = total.saturating_sub(self.partitions_max);
         let victims = if excess > 0 {
+            self.refusals[SessionLimit::Partitions as usize] += 1;
             self.victims((key, connection, size), excess, |it| it.partitions.len())?
         } else if count > self.sessions_max {
+            self.refusals[SessionLimit::Sessions as usize] += 1;
             self.victims((key, connection, 1), 1, |_| 1)?
         } else {
             Vec::new()

@@ -41,8 +41,15 @@ enum Event {
 #[derive(Debug, Default)]
 pub(super) struct History {
     past: Recent<Event>,
-    /// When this broker loaded the transactional id from the log.
-    loaded: Option<Timestamp>,
+    /// `None` if the history starts with the id.
+    start: Option<Start>,
+}
+
+/// The reason why a history lacks the events before a time.
+#[derive(Debug, Clone, Copy)]
+enum Start {
+    Loaded(Timestamp),
+    Compacted(Timestamp),
 }
 
 /// A partition whose transaction marker has not been acknowledged yet.
@@ -62,7 +69,12 @@ impl Transaction {
 
     /// Records that this broker loaded the transactional id when it became the coordinator.
     pub fn handle_loaded(&mut self, now: Timestamp) {
-        self.history.loaded = Some(now);
+        self.history.start = Some(Start::Loaded(now));
+    }
+
+    /// Records that the history up to `updated` was dropped to save memory.
+    pub(super) fn handle_restored(&mut self, updated: Timestamp) {
+        self.history.start = Some(Start::Compacted(updated));
     }
 
     /// Records the result of [`Transaction::decide`].
@@ -165,9 +177,11 @@ impl Transaction {
             let reason = format!("because only the last {RECENT_MAX} decisions are kept");
             return Some((*at, reason));
         }
-        self.history
-            .loaded
-            .map(|at| (at, "when this broker became the coordinator".to_owned()))
+        let (at, reason) = match self.history.start? {
+            Start::Loaded(at) => (at, "when this broker became the coordinator"),
+            Start::Compacted(at) => (at, "because milena.transactional.ids.max is filling up"),
+        };
+        Some((at, reason.to_owned()))
     }
 }
 

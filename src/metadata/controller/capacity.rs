@@ -4,21 +4,29 @@
 //! Requests that add nothing are never refused. Reassignments are exempt, because they relieve a
 //! broker that is above its limit. Invariant: [`Usage`] matches the planned image.
 
+mod report;
+
+use std::cell::Cell;
 use std::collections::BTreeMap;
 
-use super::Planner;
+pub use self::report::Capacity;
 use super::partitions::Replicas;
+use super::{Controller, Planner};
 use crate::effective_config::EffectiveConfig;
-use crate::image::{ConfigValues, Image};
+use crate::image::{ConfigValues, Image, PartitionImage};
 use crate::records::{ConfigResource, MetadataRecord, ResourceKind};
 use crate::refusal::Refusal;
 use milena_security::{Acl, AclPattern, DelegationToken, QuotaEntity, QuotaName, ScramCredential};
 use milena_settings::key;
-use milena_settings::keys::KeyName;
+use milena_wire::model::ledger::{Level, generated_prefix};
 use milena_wire::model::{BrokerId, is_internal};
 
-const PARTITIONS_MAX: &str = "milena.broker.partitions.max";
-const SETTINGS_BYTES_MAX: &str = "milena.settings.bytes.max";
+/// The key that limits the replicas of a broker.
+pub const PARTITIONS_MAX: &str = "milena.broker.partitions.max";
+/// The key that limits the memory of settings.
+pub const SETTINGS_BYTES_MAX: &str = "milena.settings.bytes.max";
+/// The length of the longest number.
+const NUMBER_BYTES_MAX: usize = 20;
 /// The memory of a map entry or an ACL, without its text.
 const ENTRY_BYTES: usize = 768;
 /// The memory of a configuration value, without its text.
@@ -29,19 +37,52 @@ const IMAGES: usize = 3;
 /// transaction works without it.
 const INTERNAL_PARTITIONS_MAX: usize = 200;
 
+/// The number of requests that each limit has refused.
+#[derive(Debug, Default, Clone)]
+pub(super) struct Refusals {
+    partitions: Cell<u64>,
+    settings: Cell<u64>,
+}
+
+/// The number of replicas of each broker that has any.
+#[derive(Debug, Default, Clone, PartialEq, Eq)]
+struct ReplicaCounts(BTreeMap<BrokerId, usize>);
+
+impl ReplicaCounts {
+    fn of(&self, broker: BrokerId) -> usize {
+        self.0.get(&broker).copied().unwrap_or(0)
+    }
+
+    fn add(&mut self, replicas: &[BrokerId]) {
+        for broker in replicas {
+            *self.0.entry(*broker).or_default() += 1;
+        }
+    }
+
+    fn remove(&mut self, replicas: &[BrokerId]) {
+        for broker in replicas {
+            match self.0.get_mut(broker) {
+                Some(count @ 2..) => *count -= 1,
+                _ => drop(self.0.remove(broker)),
+            }
+        }
+    }
+}
+
 /// The replica counts and the settings memory of an image.
-#[derive(Debug, Default, PartialEq, Eq)]
+#[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub(super) struct Usage {
-    /// The number of replicas of each broker that has any.
-    replicas: BTreeMap<BrokerId, usize>,
+    replicas: ReplicaCounts,
+    /// The replicas of the topics with generated names, by their prefix.
+    families: BTreeMap<String, ReplicaCounts>,
     settings_bytes: usize,
 }
 
 impl Usage {
     pub(super) fn of(image: &Image) -> Usage {
         let mut usage = Usage::default();
-        for partition in image.topics.values().flat_map(|topic| &topic.partitions) {
-            usage.add_replicas(&partition.replicas);
+        for topic in image.topics.values() {
+            usage.count(&topic.name, &topic.partitions, ReplicaCounts::add);
         }
         let configs = image.configs.iter();
         let configs = configs.map(|(resource, values)| config_bytes(resource, values));
@@ -52,41 +93,51 @@ impl Usage {
 
     /// Replays a record into `image`, and counts the difference.
     pub(super) fn replay(&mut self, image: &mut Image, record: &MetadataRecord) {
-        for replicas in affected_replicas(image, record) {
-            self.remove_replicas(replicas);
+        if let Some((topic, partitions)) = affected_partitions(image, record) {
+            self.count(topic, partitions, ReplicaCounts::remove);
         }
         let before = affected_bytes(image, record);
         image.replay(record);
-        for replicas in affected_replicas(image, record) {
-            self.add_replicas(replicas);
+        if let Some((topic, partitions)) = affected_partitions(image, record) {
+            self.count(topic, partitions, ReplicaCounts::add);
         }
         let grown = self.settings_bytes + affected_bytes(image, record);
         self.settings_bytes = grown.saturating_sub(before);
     }
 
-    fn add_replicas(&mut self, replicas: &[BrokerId]) {
-        for broker in replicas {
-            *self.replicas.entry(*broker).or_default() += 1;
-        }
-    }
-
-    fn remove_replicas(&mut self, replicas: &[BrokerId]) {
-        for broker in replicas {
-            match self.replicas.get_mut(broker) {
-                Some(count @ 2..) => *count -= 1,
-                _ => drop(self.replicas.remove(broker)),
+    /// Applies the replicas of a topic's partitions to the totals and to its family.
+    fn count(
+        &mut self,
+        topic: &str,
+        partitions: &[PartitionImage],
+        change: fn(&mut ReplicaCounts, &[BrokerId]),
+    ) {
+        let apply = |counts: &mut ReplicaCounts| {
+            partitions
+                .iter()
+                .for_each(|it| change(counts, &it.replicas));
+        };
+        apply(&mut self.replicas);
+        if let Some(prefix) = generated_prefix(topic) {
+            let family = self.families.entry(prefix.to_owned()).or_default();
+            apply(family);
+            if family.0.is_empty() {
+                self.families.remove(prefix);
             }
         }
     }
 }
 
-/// Returns the replica lists in `image` that a record can change.
-fn affected_replicas<'a>(
+/// Returns the topic and the partitions in `image` whose replicas a record can change.
+fn affected_partitions<'a>(
     image: &'a Image,
     record: &MetadataRecord,
-) -> impl Iterator<Item = &'a [BrokerId]> + use<'a> {
-    let partitions = match record {
-        MetadataRecord::RemoveTopic { id } => image.topic_by_id(id).map(|it| &it.partitions[..]),
+) -> Option<(&'a str, &'a [PartitionImage])> {
+    match record {
+        MetadataRecord::RemoveTopic { id } => {
+            let topic = image.topic_by_id(id)?;
+            Some((&topic.name, &topic.partitions))
+        }
         MetadataRecord::Partition {
             topic_id,
             partition,
@@ -97,13 +148,15 @@ fn affected_replicas<'a>(
             partition,
             replicas: Some(_),
             ..
-        } => image
-            .topic_by_id(topic_id)
-            .and_then(|topic| topic.partition(*partition))
-            .map(std::slice::from_ref),
+        } => {
+            let topic = image.topic_by_id(topic_id)?;
+            Some((
+                &topic.name,
+                std::slice::from_ref(topic.partition(*partition)?),
+            ))
+        }
         _ => None,
-    };
-    partitions.into_iter().flatten().map(|it| &*it.replicas)
+    }
 }
 
 /// Returns the memory of the settings in `image` that a record can change.
@@ -214,24 +267,43 @@ impl Planner<'_, '_> {
         if is_internal(name) && is_small && placed.len() <= INTERNAL_PARTITIONS_MAX {
             return Ok(());
         }
-        self.require_room_for_partitions(placed)?;
+        self.require_replicas(placed, generated_prefix(name))?;
         self.require_room_for_values(&resource, values)
     }
 
     /// Checks that the brokers have room for the replicas of new partitions.
     pub(super) fn require_room_for_partitions(&self, placed: &[Replicas]) -> Result<(), Refusal> {
-        let max = self.limit(key!(PARTITIONS_MAX));
-        let mut added = Usage::default();
-        placed.iter().for_each(|it| added.add_replicas(it));
-        for (broker, added) in added.replicas {
-            let held = self.controller.usage.replicas.get(&broker);
-            let total = held.copied().unwrap_or(0) + added;
-            if total > max {
-                return Err(Refusal::PolicyViolation(format!(
-                    "Broker {broker} would hold {total} partitions, more than {PARTITIONS_MAX}={max}. \
-                     Delete topics, add brokers, or give the nodes more memory."
-                )));
-            }
+        self.require_replicas(placed, None)
+    }
+
+    /// Checks the limit of each broker, and the share of the topics with a generated `prefix`.
+    fn require_replicas(&self, placed: &[Replicas], prefix: Option<&str>) -> Result<(), Refusal> {
+        let Controller {
+            usage, refusals, ..
+        } = &*self.controller;
+        let family = prefix.and_then(|prefix| usage.families.get_key_value(prefix));
+        let mut added = ReplicaCounts::default();
+        placed.iter().for_each(|it| added.add(it));
+        for (broker, added) in added.0 {
+            let max = self.controller.partitions_max(broker);
+            let level = Level::new(usage.replicas.of(broker), max);
+            let total = level.used + added;
+            let reason = match family {
+                _ if total > max => format!("would hold {total} partitions, more than"),
+                Some((prefix, held)) if level.is_reserved_from(held.of(broker)) => format!(
+                    "holds {} partitions of topics named {prefix}*, which is their share of",
+                    held.of(broker)
+                ),
+                _ => continue,
+            };
+            // A request that an empty broker would refuse too does not show a shortage.
+            refusals
+                .partitions
+                .set(refusals.partitions.get() + u64::from(added <= max));
+            return Err(Refusal::PolicyViolation(format!(
+                "Broker {broker} {reason} {PARTITIONS_MAX}={max}. \
+                 Delete topics, add brokers, or raise the limit."
+            )));
         }
         Ok(())
     }
@@ -243,6 +315,16 @@ impl Planner<'_, '_> {
         values: &ConfigValues,
     ) -> Result<(), Refusal> {
         let before = self.image().configs.get(resource);
+        // An operator must be able to raise the limits. The known keys bound this exemption.
+        let is_exempt = |(key, value): (&String, &String)| {
+            before.is_some_and(|before| before.get(key) == Some(value))
+                || (value.len() <= NUMBER_BYTES_MAX
+                    && self.config().tables.broker_key(key).is_some())
+        };
+        let is_cluster_default = resource.kind == ResourceKind::Broker && resource.name.is_empty();
+        if is_cluster_default && values.iter().all(is_exempt) {
+            return Ok(());
+        }
         let before = before.map_or(0, |before| config_bytes(resource, before));
         self.require_bytes(config_bytes(resource, values).saturating_sub(before))
     }
@@ -254,17 +336,27 @@ impl Planner<'_, '_> {
     }
 
     fn require_bytes(&self, bytes: usize) -> Result<(), Refusal> {
-        let max = self.limit(key!(SETTINGS_BYTES_MAX));
+        let max = self.controller.settings_bytes_max();
         if bytes == 0 || IMAGES * (self.controller.usage.settings_bytes + bytes) <= max {
             return Ok(());
         }
+        let refusals = &self.controller.refusals.settings;
+        refusals.set(refusals.get() + 1);
         Err(Refusal::PolicyViolation(format!(
             "Configurations, ACLs, credentials, quotas and tokens would exceed {SETTINGS_BYTES_MAX}={max}. \
-             Delete some, or give the nodes more memory."
+             Delete some, or raise the limit."
         )))
     }
+}
 
-    fn limit(&self, key: KeyName) -> usize {
-        EffectiveConfig::of_file(&self.config().tables).read(key)
+impl Controller {
+    fn partitions_max(&self, broker: BrokerId) -> usize {
+        EffectiveConfig::of_broker(self.planned(), &self.config.tables, broker)
+            .read(key!(PARTITIONS_MAX))
+    }
+
+    fn settings_bytes_max(&self) -> usize {
+        EffectiveConfig::of_broker(self.planned(), &self.config.tables, self.config.node)
+            .read(key!(SETTINGS_BYTES_MAX))
     }
 }

@@ -228,7 +228,7 @@ impl Version {
     }
 
     /// A shared definition counts for each version, as it does in the log.
-    fn bytes(&self) -> usize {
+    pub(super) fn bytes(&self) -> usize {
         VERSION_OVERHEAD + self.subject.len() + self.schema.definition.bytes()
     }
 

@@ -17,6 +17,7 @@ use milena_metadata::listener_keys::LISTENER_PREFIX;
 use milena_metadata::{ConfigLayers, ConfigTables, EffectiveConfig, Image, ResourceKind};
 use milena_net::{ConnectionQuota, ListenerLimits, QuotaLimits, STANDBY_CONNECTIONS_MAX};
 use milena_settings::key;
+use milena_telemetry::metrics::Metrics;
 use milena_wire::model::BrokerId;
 
 /// File descriptors that are neither connections nor segments: listeners, runtimes, locks,
@@ -54,6 +55,17 @@ pub(super) struct ConnectionLimitUpdater {
 }
 
 impl ConnectionLimitUpdater {
+    /// Creates the broker's quota, and starts its checks and its updater.
+    pub(super) fn watch(
+        config: &ServerConfig,
+        metrics: &Metrics,
+    ) -> (ConnectionQuota, Recipient<MetadataChanged>) {
+        let quota = super::connection_acceptor::quota(config, metrics);
+        let updater = ConnectionLimitUpdater::new(config, quota.clone());
+        quota.watch(&metrics.problems, &updater.listeners);
+        (quota, updater.start().recipient())
+    }
+
     /// Creates the updater and applies the static configuration.
     pub(super) fn new(config: &ServerConfig, quota: ConnectionQuota) -> ConnectionLimitUpdater {
         let tables = config.tables();

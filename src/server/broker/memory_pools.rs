@@ -47,14 +47,14 @@ pub(super) fn report(config: &ServerConfig, pools: &Pools<'_>, metrics: &MemoryM
         Box::new(move || waiting.bytes() as u64),
     );
     let groups = pools.groups.clone();
-    let limit = file.read(key!("milena.group.state.bytes.max"));
+    let limit = groups.level().setting as u64;
     add(
         "groups",
         Some(limit),
         Box::new(move || groups.held() as u64),
     );
     let producers = Arc::clone(&pools.disks.producer_memory);
-    let limit = file.read(key!("milena.producer.state.bytes.max"));
+    let limit = producers.ledger().level().max as u64;
     add(
         "producers",
         Some(limit),

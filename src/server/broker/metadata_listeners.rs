@@ -1,5 +1,5 @@
 //! Starts the components that react to metadata changes: the hosts of partitions, groups,
-//! transactions and share state, the cleaner, the replica fetchers and the connection limits.
+//! transactions and share state, the cleaner, the replica fetchers and the limits.
 //!
 //! They start before the quorum, so that they miss no change. Invariant: partitions receive a
 //! change before the components that write to them or read from them.
@@ -15,10 +15,10 @@ use super::data_threads::DataThreads;
 use super::disks::Disks;
 use super::quorum::Quorum;
 use super::share_partitions::ShareHosts;
+use super::state_limits::StateLimits;
 use super::world::World;
 use super::{
-    Environment, cleaner, connection_acceptor, fetchers, groups, registry, share_state, startup,
-    tiering, transactions,
+    Environment, cleaner, fetchers, groups, registry, share_state, startup, tiering, transactions,
 };
 use milena_actors::cleaner::CleanerActor;
 use milena_actors::control_plane::MetadataChanged;
@@ -117,7 +117,7 @@ impl MetadataListeners {
         let groups = groups::start_hosts(&places, clock, &router, &settings);
         let mut others = groups.listeners;
         let routers = (&router, &transactions);
-        let hosts =
+        let (hosts, ids) =
             transactions::start_hosts(config, environment, world, id, &settings, routers, &places);
         others.extend(hosts);
         let routers = (&router, &share_state.router);
@@ -133,10 +133,10 @@ impl MetadataListeners {
         let targets = (&router, &opening.throttles);
         let logs = (disks, image);
         let fetchers = fetchers::start(config, environment, world, &tables, targets, places, logs);
-        let quota = connection_acceptor::quota(config, &environment.metrics);
-        let limits = ConnectionLimitUpdater::new(config, quota.clone()).start();
+        let (quota, updater) = ConnectionLimitUpdater::watch(config, &environment.metrics);
+        let limits = StateLimits::watch(&tables, &settings, ids, &disks.producer_memory, image);
         others.extend([cleaner.clone().recipient(), fetchers.clone().recipient()]);
-        others.push(limits.recipient());
+        others.push(updater);
         let hosts = router.hosts().iter().cloned().map(Addr::recipient);
         MetadataListeners {
             opening,
@@ -149,7 +149,7 @@ impl MetadataListeners {
             quota,
             group_memory: settings.memory,
             cleaner_memory,
-            stages: vec![hosts.collect(), others],
+            stages: vec![vec![limits], hosts.collect(), others],
             shares,
             router,
             controller_tasks: ControllerTasks {

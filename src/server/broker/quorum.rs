@@ -471,6 +471,7 @@ fn controller(
     let metadata_in = metadata.clone().recipient();
     let random = Box::new(move || random());
     ControllerActor::new(machine, quorum_in, metadata_in, random, watch)
+        .reporting_limits(environment.metrics.problems.clone())
         .counting_unclean_elections(environment.metrics.unclean_elections.clone())
 }
 

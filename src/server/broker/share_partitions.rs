@@ -70,9 +70,12 @@ impl ShareHosts {
         let hosts: Vec<Addr<ShareHost>> = threads.iter().map(start).collect();
         let sessions_max = file.read(key!("group.share.max.share.sessions"));
         let session_limits = (sessions_max, config.memory().session_partitions());
+        let listeners = hosts.iter().cloned().map(Addr::recipient).collect();
+        let delivery = ShareDelivery::new(ShareRouter::new(hosts), session_limits, parts.metrics);
+        delivery.watch(&environment.metrics.problems, config.memory().total_bytes());
         ShareHosts {
-            listeners: hosts.iter().cloned().map(Addr::recipient).collect(),
-            delivery: ShareDelivery::new(ShareRouter::new(hosts), session_limits, parts.metrics),
+            listeners,
+            delivery,
             controller: parts.controller,
         }
     }

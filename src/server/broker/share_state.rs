@@ -144,7 +144,6 @@ fn settings(
     let file = EffectiveConfig::of_file(&tables);
     let metrics = groups.metrics.clone();
     let codec: usize = file.read(key!("share.coordinator.state.topic.compression.codec"));
-    let group_bytes: usize = file.read(key!("milena.group.state.bytes.max"));
     let shards: usize = file.read(key!("share.coordinator.state.topic.num.partitions"));
     ShareStateSettings {
         broker: groups.broker,
@@ -158,7 +157,9 @@ fn settings(
         updates_per_snapshot: file.read(key!(
             "share.coordinator.snapshot.update.records.per.snapshot"
         )),
-        deleted_bytes_max: group_bytes / shards.max(1),
+        group_memory: groups.memory.clone(),
+        shards,
+        problems: metrics.problems.clone(),
         write_timeout: file.millis(key!("share.coordinator.write.timeout.ms")),
         prune_interval: file.millis(key!("milena.share.state.prune.interval.ms")),
         metrics: metrics.share_state.clone(),

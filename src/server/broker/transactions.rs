@@ -67,7 +67,7 @@ pub(super) fn start_verifier(
 }
 
 /// Starts one transaction host per arbiter, with the same incarnation as the group coordinator.
-/// Returns their metadata listeners by host index.
+/// Returns their metadata listeners by host index, and their limit of ids.
 pub(super) fn start_hosts(
     config: &ServerConfig,
     environment: &Environment,
@@ -76,7 +76,7 @@ pub(super) fn start_hosts(
     groups: &CoordinatorSettings,
     (partitions, router): (&PartitionRouter, &TransactionRouter),
     threads: &[Placement],
-) -> Vec<Recipient<MetadataChanged>> {
+) -> (Vec<Recipient<MetadataChanged>>, EntryQuota) {
     let settings = settings(config, environment, groups);
     let markers = MarkerParts {
         broker: config.node.id,
@@ -89,7 +89,7 @@ pub(super) fn start_hosts(
         )),
     };
     let count = threads.len();
-    threads
+    let hosts = threads
         .iter()
         .enumerate()
         .map(|(index, place)| {
@@ -101,7 +101,8 @@ pub(super) fn start_hosts(
                 .start(move |_| TransactionHost::new(host_index, settings, markers, router))
                 .recipient()
         })
-        .collect()
+        .collect();
+    (hosts, settings.quota)
 }
 
 fn settings(
@@ -124,6 +125,7 @@ fn settings(
             "transaction.remove.expired.transaction.cleanup.interval.ms"
         )),
         expiration: file.millis(key!("transactional.id.expiration.ms")),
+        expiration_min: file.millis(key!("milena.transactional.id.expiration.min.ms")),
         commit_timeout: file.millis(key!("request.timeout.ms")),
         decompressed_bytes_max: groups.decompressed_bytes_max,
         quota: EntryQuota::new(file.read(key!("milena.transactional.ids.max"))),

@@ -84,27 +84,37 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .deviates(MILENA_SPECIFIC),
     int("milena.groups.max", "100000")
         .at_least(1)
-        .doc("The maximum number of groups that this broker coordinates. Further groups are rejected, so that a client that generates group ids cannot exhaust the broker's memory.")
+        .cluster_wide()
+        .doc("The maximum number of groups that this broker coordinates. Further groups are rejected. Ids that differ only from their first number on can take 8/9 of it, so that a client that generates them cannot keep others out.")
         .deviates(MILENA_SPECIFIC),
     long("milena.group.state.bytes.max", "2147483648")
         .at_least(1)
+        .cluster_wide()
         .doc("The memory for the members, assignments and offsets of all groups that this broker coordinates, in bytes. A group may grow only to what stays free afterwards, and the last quarter is only for existing groups of up to a sixteenth and for the rebalances of admitted members. A request that would exceed that fails with POLICY_VIOLATION. The default is lower if `milena.memory.bytes` is small.")
         .deviates(MILENA_SPECIFIC),
     long("milena.producer.state.bytes.max", "2147483648")
         .at_least(1)
-        .doc("The memory for the state of idempotent and transactional producers, in bytes. Each producer takes 200 bytes in every replica that it has written to. Above three quarters of the limit, producers that have been idle for at least 5 minutes expire early. At the limit, a producer's first write to a partition fails with the retriable NOT_ENOUGH_REPLICAS. The default is lower if `milena.memory.bytes` is small.")
+        .cluster_wide()
+        .doc("The memory for the state of idempotent and transactional producers, in bytes. Each producer takes 200 bytes in every replica that it has written to. Above three quarters of the limit, producers that have been idle for at least 5 minutes expire early in the topics that have the most. In a topic that holds eight times the free memory, a producer's first write to a partition fails with the retriable NOT_ENOUGH_REPLICAS. The default is lower if `milena.memory.bytes` is small.")
         .deviates(MILENA_SPECIFIC),
     int("milena.broker.partitions.max", "500000")
         .at_least(1)
-        .doc("The maximum number of partition replicas on one broker. The controller refuses topics and partitions beyond its own value with POLICY_VIOLATION; reassignments and the internal topics are exempt. The default is lower if `milena.memory.bytes` is small.")
+        .cluster_wide()
+        .doc("The maximum number of partition replicas on one broker. The controller refuses topics and partitions beyond the dynamic value, or else its own, with POLICY_VIOLATION; reassignments and the internal topics are exempt. Topics whose names differ only from their first number on can take 8/9 of it. The default is lower if `milena.memory.bytes` is small.")
         .deviates(MILENA_SPECIFIC),
     long("milena.settings.bytes.max", "2147483648")
         .at_least(1)
+        .cluster_wide()
         .doc("The memory for the cluster's dynamic configuration, ACLs, SCRAM credentials, quotas and delegation tokens, in bytes. An ACL takes about 2.5 KB. The controller refuses additions beyond its own value with POLICY_VIOLATION. The default is lower if `milena.memory.bytes` is small.")
         .deviates(MILENA_SPECIFIC),
     int("milena.transactional.ids.max", "1000000")
         .at_least(1)
-        .doc("The maximum number of transactional ids that this broker coordinates; further ids are rejected. An id counts once more for every 512 bytes of its name and its open transaction. Unused ids expire after `transactional.id.expiration.ms`.")
+        .cluster_wide()
+        .doc("The maximum number of transactional ids that this broker coordinates; further ids are rejected. An id counts once more for every 512 bytes of its name and its open transaction. From half of the limit, finished ids are stored compactly, and count as about 0.4. From five eighths, the oldest finished ids of the applications that have the most expire before `transactional.id.expiration.ms`. The default is lower if `milena.memory.bytes` is small.")
+        .deviates(MILENA_SPECIFIC),
+    long("milena.transactional.id.expiration.min.ms", "3600000")
+        .at_least(1)
+        .doc("How long a finished transactional id is kept at least while `milena.transactional.ids.max` fills up, in milliseconds, so that a job can recover and repeat its commit. An id is also kept for its producer's `transaction.timeout.ms`. A value of at least `transactional.id.expiration.ms` disables early expiration.")
         .deviates(MILENA_SPECIFIC),
     long("milena.share.state.prune.interval.ms", "60000")
         .at_least(1)
@@ -169,6 +179,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .deviates(MILENA_SPECIFIC),
     long("milena.registry.bytes.max", "0")
         .at_least(0)
+        .cluster_wide()
         .doc("The memory for the schema registry's schemas and settings, in bytes; 0 is a sixteenth of `milena.memory.bytes`. Above it, the registry accepts only deletions.")
         .deviates(MILENA_SPECIFIC),
     int("milena.registry.id.min", "1")

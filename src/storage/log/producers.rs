@@ -73,7 +73,7 @@ impl Log {
     /// Makes this log's producers count towards a shared limit.
     #[doc(hidden)]
     pub fn bound_producers(&mut self, memory: &Arc<ProducerMemory>) {
-        self.producer_share = Some(ProducerShare::new(memory));
+        self.producer_share = Some(ProducerShare::new(memory, self.topic_id));
         self.note_replaced_producers();
     }
 

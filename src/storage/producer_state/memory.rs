@@ -1,8 +1,9 @@
 //! Limits the producer state of all logs of a broker (`milena.producer.state.bytes.max`).
 //!
-//! Three thresholds apply. When the memory is scarce, idle producers expire early. When it is full,
-//! the caller refuses new producers. Replication, markers and recovery cannot be refused, so at
-//! twice the limit a growing log drops its older producers.
+//! Three thresholds apply. When the memory is scarce, idle producers expire early in the topics that
+//! hold the most. When a topic has its share of the [`Ledger`], the caller refuses new producers of
+//! that topic. Replication, markers and recovery cannot be refused, so at twice the limit a growing
+//! log drops its older producers.
 //!
 //! Invariant: a producer with an open transaction is never removed.
 
@@ -10,10 +11,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
 use super::{ProducerEntry, ProducerStates};
-use milena_wire::model::{Offset, Timestamp};
+use milena_wire::model::ledger::{Holding, Ledger};
+use milena_wire::model::{Offset, Timestamp, TopicId};
 
 /// The memory of one producer in one log, including its part of the table.
-const ENTRY_BYTES: u64 = 200;
+const ENTRY_BYTES: usize = 200;
 /// The idle time after which a producer may expire early. It is the longest default delivery
 /// timeout of the common clients, so that no retry is outstanding.
 const IDLE_MS_MIN: i64 = 5 * 60 * 1000;
@@ -24,8 +26,9 @@ const KEPT_MIN: usize = 16;
 #[doc(hidden)]
 #[derive(Debug)]
 pub struct ProducerMemory {
-    entries: AtomicUsize,
-    entries_max: usize,
+    ledger: Ledger<TopicId>,
+    /// The bytes from which a topic's idle producers expire early.
+    eviction_threshold: AtomicUsize,
     has_warned: AtomicBool,
 }
 
@@ -38,28 +41,47 @@ impl Default for ProducerMemory {
 impl ProducerMemory {
     pub fn new(bytes_max: u64) -> ProducerMemory {
         ProducerMemory {
-            entries: AtomicUsize::new(0),
-            entries_max: usize::try_from(bytes_max.div_ceil(ENTRY_BYTES)).unwrap_or(usize::MAX),
+            ledger: Ledger::new(usize::try_from(bytes_max).unwrap_or(usize::MAX)),
+            eviction_threshold: AtomicUsize::new(usize::MAX),
             has_warned: AtomicBool::new(false),
         }
     }
 
+    /// Returns the bytes by topic.
+    pub fn ledger(&self) -> &Ledger<TopicId> {
+        &self.ledger
+    }
+
     pub fn held_bytes(&self) -> u64 {
-        self.entries.load(Relaxed) as u64 * ENTRY_BYTES
+        self.ledger.level().used as u64
     }
 
     /// Whether idle producers expire early.
     pub fn is_scarce(&self) -> bool {
-        self.entries.load(Relaxed) >= self.entries_max - self.entries_max / 4
+        self.ledger.level().percent() >= 75
     }
 
-    /// Whether new producers must be refused.
+    /// Whether the limit is reached.
     pub fn is_full(&self) -> bool {
-        self.entries.load(Relaxed) >= self.entries_max
+        self.ledger.level().percent() >= 100
+    }
+
+    /// Whether a topic has room for another producer.
+    pub fn admits(&self, topic: TopicId) -> bool {
+        self.ledger.admits(&topic, ENTRY_BYTES)
+    }
+
+    /// Selects the topics whose idle producers expire early, and returns whether there are any. Call
+    /// it periodically.
+    pub fn select_evicted_topics(&self) -> bool {
+        let threshold = self.is_scarce().then(|| self.ledger.eviction_threshold());
+        self.eviction_threshold
+            .store(threshold.unwrap_or(usize::MAX), Relaxed);
+        threshold.is_some()
     }
 
     fn is_overrun(&self) -> bool {
-        self.entries.load(Relaxed) / 2 >= self.entries_max
+        self.ledger.level().percent() >= 200
     }
 }
 
@@ -67,7 +89,7 @@ impl ProducerMemory {
 #[derive(Debug)]
 pub(crate) struct ProducerShare {
     memory: Arc<ProducerMemory>,
-    entries: usize,
+    bytes: Holding<TopicId>,
     /// The batches below it are at least [`IDLE_MS_MIN`] old. Their timestamps cannot show that,
     /// because clients choose them.
     idle_below: Offset,
@@ -78,10 +100,11 @@ pub(crate) struct ProducerShare {
 }
 
 impl ProducerShare {
-    pub(crate) fn new(memory: &Arc<ProducerMemory>) -> ProducerShare {
+    /// Creates an empty share. Logs that recover have no `topic`, and count together.
+    pub(crate) fn new(memory: &Arc<ProducerMemory>, topic: Option<TopicId>) -> ProducerShare {
         ProducerShare {
             memory: Arc::clone(memory),
-            entries: 0,
+            bytes: memory.ledger.open(topic.unwrap_or(TopicId::ZERO)),
             idle_below: Offset::ZERO,
             checkpoint: None,
             unexpired: 0,
@@ -95,11 +118,11 @@ impl ProducerShare {
     /// Counts the log's producers. If they have increased beyond twice the limit, drops the older
     /// ones.
     pub(crate) fn update(&mut self, states: &mut ProducerStates) {
-        let has_grown = states.len() > self.entries;
+        let has_grown = states.len() > self.entries();
         self.resize(states.len());
-        while has_grown && self.memory.is_overrun() && self.entries > KEPT_MIN {
+        while has_grown && self.memory.is_overrun() && self.entries() > KEPT_MIN {
             states.remove_older_half();
-            if states.len() == self.entries {
+            if states.len() == self.entries() {
                 return;
             }
             self.resize(states.len());
@@ -126,14 +149,16 @@ impl ProducerShare {
         self.update(states);
     }
 
-    /// Removes the idle producers if memory is scarce. Call it periodically, also while it is not.
+    /// Removes the idle producers if memory is scarce and the topic is selected. Call it
+    /// periodically, also while memory is not scarce.
     pub(crate) fn expire_early(&mut self, states: &mut ProducerStates, now: Timestamp) {
         let (time, end) = *self.checkpoint.get_or_insert((now, states.end_offset()));
         if is_old(time, now) {
             self.idle_below = end;
             self.checkpoint = Some((now, states.end_offset()));
         }
-        if self.memory.is_scarce() {
+        let threshold = self.memory.eviction_threshold.load(Relaxed);
+        if self.memory.is_scarce() && self.bytes.holder_amount() >= threshold {
             states.remove_if(|entry| self.is_idle(entry, now));
         }
         self.update(states);
@@ -155,22 +180,16 @@ impl ProducerShare {
     }
 
     fn resize(&mut self, entries: usize) {
-        if entries != self.entries {
-            self.memory.entries.fetch_add(entries, Relaxed);
-            self.memory.entries.fetch_sub(self.entries, Relaxed);
-            self.entries = entries;
-        }
+        self.bytes.resize(entries * ENTRY_BYTES);
+    }
+
+    fn entries(&self) -> usize {
+        self.bytes.amount() / ENTRY_BYTES
     }
 }
 
 fn is_old(time: Timestamp, now: Timestamp) -> bool {
     now.0.saturating_sub(time.0) >= IDLE_MS_MIN
-}
-
-impl Drop for ProducerShare {
-    fn drop(&mut self) {
-        self.resize(0);
-    }
 }
 
 #[cfg(test)]
@@ -179,15 +198,18 @@ mod tests {
 
     use super::*;
     use crate::producer_state::ProducerBatch;
-    use milena_wire::model::{ProducerEpoch, ProducerId};
+    use milena_wire::model::{ProducerEpoch, ProducerId, Uuid};
 
     const NOW: Timestamp = Timestamp(10 * IDLE_MS_MIN);
     const LATER: Timestamp = Timestamp(11 * IDLE_MS_MIN);
 
     /// Returns an empty log whose memory is full at 100 producers.
     fn log() -> (ProducerStates, ProducerShare) {
-        let memory = Arc::new(ProducerMemory::new(100 * ENTRY_BYTES));
-        (ProducerStates::new(i64::MAX), ProducerShare::new(&memory))
+        let memory = Arc::new(ProducerMemory::new(100 * ENTRY_BYTES as u64));
+        (
+            ProducerStates::new(i64::MAX),
+            ProducerShare::new(&memory, None),
+        )
     }
 
     /// Appends a batch for each id. Producer 0 opens a transaction.
@@ -219,10 +241,10 @@ mod tests {
         assert_eq!(states.len(), 50);
         write(&mut states, 50..100, Timestamp(0));
         share.update(&mut states);
-        assert!(share.memory.is_full());
+        assert!(share.memory.is_full() && share.memory.select_evicted_topics());
         share.expire_early(&mut states, LATER);
         assert!(has(&states, 0) && !has(&states, 49) && has(&states, 50));
-        assert_eq!(share.memory.held_bytes(), 51 * ENTRY_BYTES);
+        assert_eq!(share.memory.held_bytes(), 51 * ENTRY_BYTES as u64);
     }
 
     #[test]
@@ -248,5 +270,22 @@ mod tests {
         }
         assert_eq!(states.len(), 101);
         assert!(has(&states, 0) && has(&states, 900));
+    }
+
+    #[test]
+    fn a_quiet_topic_keeps_its_idle_producers_and_admits_new_ones() {
+        const QUIET: TopicId = Uuid([1; 16]);
+        let (mut busy_states, mut busy) = log();
+        let mut states = ProducerStates::new(i64::MAX);
+        let mut quiet = ProducerShare::new(&busy.memory, Some(QUIET));
+        write(&mut states, 1..3, NOW);
+        write(&mut busy_states, 1..91, NOW);
+        quiet.expire_early(&mut states, NOW);
+        busy.expire_early(&mut busy_states, NOW);
+        assert!(busy.memory.admits(QUIET) && !busy.memory.admits(TopicId::ZERO));
+        assert!(busy.memory.select_evicted_topics());
+        quiet.expire_early(&mut states, LATER);
+        busy.expire_early(&mut busy_states, LATER);
+        assert_eq!((states.len(), busy_states.len()), (2, 0));
     }
 }

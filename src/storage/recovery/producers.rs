@@ -57,7 +57,8 @@ pub(super) fn load_producers(
     let expiration_ms = context.config.producer_id_expiration_ms;
     let trusted = start..=end.min(range.snapshot_max);
     let mut states = load_newest_of(disk, context.directory, &kept, trusted, expiration_ms, now)?;
-    let mut share = context.options.producer_memory.map(ProducerShare::new);
+    let memory = context.options.producer_memory;
+    let mut share = memory.map(|memory| ProducerShare::new(memory, None));
     let mut limit = |states: &mut ProducerStates, is_end| {
         if let Some(share) = &mut share {
             share.update_recovered(states, now, is_end);

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::coordinator::quota::QuotaPermit;
+use crate::coordinator::quota::{ENTRY_BYTES, QuotaPermit};
 use crate::runtime::gather::Slot;
 use crate::transactions::messages::TransactionCall;
 use milena_coordination::transaction::messages::{Reply, TransactionError};
@@ -14,20 +14,18 @@ use milena_wire::protocol::transaction_state::{Record, TransactionValue};
 
 /// The maximum number of queued requests per transactional id.
 const WAITING_MAX: usize = 1_000;
-/// The memory that one entry of `milena.transactional.ids.max` stands for.
-const ENTRY_BYTES: usize = 512;
 /// The memory of a topic in a transaction without its name, and of each of its partitions.
 const TOPIC_BYTES: usize = 128;
 const PARTITION_BYTES: usize = 12;
 
-/// Returns how many entries of the quota an id takes: one, and more for a long name or a large
+/// Returns how much of the quota an id takes: one entry, and more for a long name or a large
 /// open transaction.
-pub(super) fn quota_entries(id: &str, value: Option<&TransactionValue>) -> usize {
+pub(super) fn quota_bytes(id: &str, value: Option<&TransactionValue>) -> usize {
     let topics = value.into_iter().flat_map(|value| &value.partitions);
     let partition_bytes: usize = topics
         .map(|(name, indexes)| TOPIC_BYTES + name.len() + PARTITION_BYTES * indexes.len())
         .sum();
-    1 + (id.len() + partition_bytes) / ENTRY_BYTES
+    (1 + (id.len() + partition_bytes) / ENTRY_BYTES) * ENTRY_BYTES
 }
 
 /// A transactional id that the shard coordinates.
@@ -127,7 +125,7 @@ impl TransactionEntry {
 
     /// Applies an appended record. `end` is the offset after it.
     pub(super) fn replay(&mut self, id: &str, value: Option<TransactionValue>, end: Offset) {
-        self.permit.resize(quota_entries(id, value.as_ref()));
+        self.permit.resize(quota_bytes(id, value.as_ref()));
         self.transaction.replay(value);
         self.appended = end;
         self.is_storing = false;

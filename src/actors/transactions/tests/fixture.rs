@@ -38,6 +38,7 @@ const LEADERLESS: u8 = 3;
 pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) const TIME_OUT_INTERVAL: Duration = Duration::from_secs(10);
 pub(super) const EXPIRATION: Duration = Duration::from_secs(604_800);
+pub(super) const EXPIRATION_MIN: Duration = Duration::from_secs(600);
 pub(super) const EXPIRY_INTERVAL: Duration = Duration::from_secs(3_600);
 /// How long requests wait for the previous transaction to complete.
 pub(super) const WAIT: Duration = Duration::from_millis(500);
@@ -108,6 +109,7 @@ impl TransactionFixture {
             time_out_interval: TIME_OUT_INTERVAL,
             expiry_interval: EXPIRY_INTERVAL,
             expiration: EXPIRATION,
+            expiration_min: EXPIRATION_MIN,
             commit_timeout: Duration::from_secs(30),
             decompressed_bytes_max: 1 << 24,
             quota: quota.clone(),

@@ -13,9 +13,12 @@ use milena_actors::partition::messages::PartitionKey;
 use milena_actors::share_partition::ShareRouter;
 use milena_actors::share_partition::messages::ShareRequest;
 use milena_coordination::share_partition::sessions::{
-    ConnectionId, SessionKey, SessionPartitions, ShareSessionError, ShareSessions,
+    ConnectionId, SessionKey, SessionLimit, SessionPartitions, ShareSessionError, ShareSessions,
 };
+use milena_telemetry::limits::Limit;
+use milena_telemetry::problems::Problems;
 use milena_telemetry::share_metrics::ShareMetrics;
+use milena_wire::model::ledger::Level;
 
 /// The share sessions and share-partitions of a broker. Clones share them.
 #[derive(Clone)]
@@ -36,6 +39,35 @@ impl ShareDelivery {
             router,
             metrics,
             sessions: Arc::new(Mutex::new(ShareSessions::new(sessions_max, partitions_max))),
+        }
+    }
+
+    /// Watches the limits of the sessions. That of their partitions follows from the memory budget.
+    pub fn watch(&self, problems: &Problems, budget_bytes: usize) {
+        let count = ("group.share.max.share.sessions", "share sessions", None);
+        let size = (
+            "milena.memory.bytes",
+            "partitions in share sessions",
+            Some(budget_bytes),
+        );
+        for (limit, (key, unit, setting)) in [
+            (SessionLimit::Sessions, count),
+            (SessionLimit::Partitions, size),
+        ] {
+            let total = Arc::downgrade(&self.sessions);
+            let holders = total.clone();
+            let level = move || {
+                let level = total.upgrade()?.lock().ok()?.level(limit);
+                let setting = setting.unwrap_or(level.max);
+                Some(Level { setting, ..level })
+            };
+            Limit::new(key, unit, "run fewer share consumers")
+                .needing_restart()
+                .watch(
+                    problems,
+                    move || level().unwrap_or_default(),
+                    move || holders.upgrade()?.lock().ok()?.largest(limit),
+                );
         }
     }
 

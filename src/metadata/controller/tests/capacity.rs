@@ -101,3 +101,32 @@ fn settings_beyond_the_limit_are_refused_but_existing_ones_can_change() {
     delete(&mut cluster, "a");
     cluster.topic(retained("b", "1000"));
 }
+
+#[test]
+fn generated_topics_leave_room_for_others() {
+    let mut cluster = limited(1, PARTITIONS_MAX, 90);
+    cluster.create(vec![topic("huge", 91, 1)]);
+    assert_eq!(cluster.controller.capacity().partitions().refusals, 0);
+    let results = cluster.create(
+        (0..9)
+            .map(|it| topic(&format!("test-{it}"), 10, 1))
+            .collect(),
+    );
+    assert!(results[7].is_ok() && is_refused(&results[8], "named test-*"));
+    cluster.topic(topic("orders", 5, 1));
+    cluster.submit(Request::CreateTopics {
+        topics: vec![topic("trial", 6, 1)],
+        validate_only: true,
+    });
+    let capacity = cluster.controller.capacity();
+    assert_eq!(
+        (capacity.partitions().used, capacity.partitions().refusals),
+        (85, 1)
+    );
+    assert_eq!(
+        capacity.largest_topics(),
+        Some(("test-* on broker 1".to_owned(), 80))
+    );
+    delete(&mut cluster, "test-0");
+    cluster.topic(topic("test-8", 10, 1));
+}

@@ -6,6 +6,7 @@ mod access;
 mod calls;
 mod exchange;
 mod leader;
+mod limit;
 mod replica;
 
 use std::net::IpAddr;
@@ -43,6 +44,7 @@ pub(in crate::broker) fn start(
     parts: &AcceptorParts,
     shutdown: Shutdown,
 ) {
+    let bytes_max = limit::source(config, parts);
     let Some((config, link)) = config.registry().zip(parts.registry.clone()) else {
         return;
     };
@@ -62,13 +64,14 @@ pub(in crate::broker) fn start(
         let service = Rc::new(Service {
             access: Access::new(&parts, &config),
             leader: Leader::new(&parts),
-            replica: Replica::new(config.state_bytes_max),
+            replica: Replica::new(bytes_max),
             writing: Mutex::default(),
             response_memory: Arc::new(Semaphore::new(config.buffer_bytes)),
             cluster_id: parts.facts.cluster_id.clone(),
             config,
             link,
         });
+        let problems = parts.metrics.problems.clone();
         let site = Rc::clone(&service);
         milena_net::spawn(async move {
             tokio::select! {
@@ -76,6 +79,7 @@ pub(in crate::broker) fn start(
                 () = shutdown.begun() => {}
                 () = service.replica.follow(&service.leader, &service.link) => {}
                 () = calls::serve(&service, calls) => {}
+                () = limit::watch(&service.replica, &problems) => {}
             }
         });
         move |address| -> Rc<dyn Site> {
@@ -125,7 +129,7 @@ impl Service {
                 },
                 id_min: &|| self.leader.id_min(),
                 cluster_id: &self.cluster_id,
-                state_bytes_max: self.config.state_bytes_max,
+                state_bytes_max: (self.replica.state_bytes_max)(),
                 response_bytes_max: self.config.buffer_bytes,
             },
             deadline: Instant::now() + TIMEOUT,

@@ -14,6 +14,8 @@ use super::cluster::{config_with, start_three};
 use super::machines::Machines;
 use super::plan::choose;
 use super::reassignment::{admin, create, create_named};
+use super::scenario::{Scenario, VOTERS, host, node_config};
+use super::share_requests::{Member, delete_group};
 use super::*;
 use crate::broker::BrokerHandle;
 use milena_net::connector::CallError;
@@ -358,5 +360,44 @@ fn the_batches_of_a_request_share_a_limit_of_record_errors() {
         let results = &response.responses[0].partition_responses;
         let counts = Vec::from_iter(results.iter().map(|it| it.record_errors.len()));
         assert_eq!(counts, [50; 20]);
+    });
+}
+
+#[test]
+fn health_names_deleted_share_groups_while_they_fill_a_shard() {
+    Simulation::run(1, async |simulation| {
+        // One deleted share-partition exceeds the part of each of the 50 shards.
+        let settings = [
+            ("controller.quorum.voters", VOTERS),
+            ("milena.group.state.bytes.max", "25000"),
+            ("milena.share.state.prune.interval.ms", "5000"),
+            ("offsets.topic.num.partitions", "1"),
+        ];
+        let mut scenario = Scenario::new(&simulation, "broker");
+        scenario
+            .start(|id| node_config(&host(id), id, &settings))
+            .await;
+        scenario
+            .broker(1)
+            .create_topic("jobs", 1, &[])
+            .await
+            .unwrap();
+        let topic = topic_of(scenario.broker(1), "jobs").unwrap();
+        let client = || Client::new(&simulation, "worker", 3);
+        let member = Member::join(client(), "worker".to_owned(), topic, 1).await;
+        member.leave().await;
+        delete_group(&client()).await;
+        scenario.pass_seconds(20).await;
+        let (status, body) = scenario.get(1, "/health/cluster").await;
+        assert!(
+            status == 503 && body.contains("deleted share-partitions"),
+            "{body}"
+        );
+        for id in 1..=3 {
+            scenario.node(id).set_clock(300_000);
+        }
+        scenario.pass_seconds(15).await;
+        let (status, body) = scenario.get(1, "/health/cluster").await;
+        assert_eq!(status, 200, "{body}");
     });
 }

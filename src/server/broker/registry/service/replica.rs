@@ -99,7 +99,8 @@ pub(super) struct Replica {
     state: RefCell<State>,
     /// The replay that will replace a complete `state`.
     successor: RefCell<State>,
-    bytes_max: usize,
+    /// Returns the current limit for changes.
+    pub(super) state_bytes_max: Box<dyn Fn() -> usize + Send>,
     /// The numbers of the last round that was started, and of the last that succeeded.
     started: Cell<u64>,
     confirmed: watch::Sender<u64>,
@@ -109,17 +110,21 @@ pub(super) struct Replica {
 }
 
 impl Replica {
-    /// `state_bytes_max` limits changes. The replay allows more, so that a full registry still loads.
-    pub(super) fn new(state_bytes_max: usize) -> Replica {
+    pub(super) fn new(state_bytes_max: Box<dyn Fn() -> usize + Send>) -> Replica {
         Replica {
             state: RefCell::default(),
             successor: RefCell::default(),
-            bytes_max: state_bytes_max.saturating_mul(2).max(8 << 20),
+            state_bytes_max,
             started: Cell::new(0),
             confirmed: watch::Sender::new(0),
             wanted: Notify::new(),
             outage: RefCell::default(),
         }
+    }
+
+    /// The replay may exceed the limit for changes, so that a full registry still loads.
+    fn replay_bytes_max(&self) -> usize {
+        (self.state_bytes_max)().saturating_mul(2).max(8 << 20)
     }
 
     pub(super) fn state(&self) -> Ref<'_, State> {
@@ -216,10 +221,11 @@ impl Replica {
             if position.is_none() {
                 target.take();
             }
-            if target
-                .borrow_mut()
-                .apply(position.unwrap_or(start), chunk, self.bytes_max)?
-            {
+            if target.borrow_mut().apply(
+                position.unwrap_or(start),
+                chunk,
+                self.replay_bytes_max(),
+            )? {
                 break;
             }
             position = target.borrow().position;
