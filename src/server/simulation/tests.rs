@@ -29,6 +29,7 @@ mod lost_directories;
 mod machines;
 mod maintenance;
 mod membership;
+mod month;
 mod nemesis;
 mod overload;
 mod plan;

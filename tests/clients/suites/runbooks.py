@@ -367,6 +367,15 @@ with cluster("routine", COMBINED, UNVERIFIED) as site:
         offsets = json.loads(site.shell("milena offsets --topic orders --time earliest --output json"))
         equal(sorted(entry["offset"] for entry in offsets), [0, 0, 50], "the start offsets")
 
+with check("a limit that is reached is raised without a restart"):
+    with cluster("limit", COMBINED[:1], {"milena.groups.max": "1", "default.replication.factor": "1", "min.insync.replicas": "1"}) as site:
+        site.shell("milena topics --create --topic orders --replication-factor 1")
+        commit = "milena groups --reset-offsets --topic orders --to-earliest --execute --group"
+        site.shell(f"{commit} billing && ! {commit} shipping")
+        has(site.shell("! milena cluster health"), "milena.groups.max refuses requests")
+        site.type("A limit is reached", "milena.groups.max=200000")
+        site.shell(f"{commit} shipping && milena cluster health")
+
 with check("every command of the runbooks has been run"):
     equal(sorted({(section, line) for section, lines in COMMANDS.items() for line in lines} - TYPED), [], "the commands that were not run")
 

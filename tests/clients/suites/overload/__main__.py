@@ -23,7 +23,7 @@ from multiprocessing.connection import Connection
 import harness
 from harness.reruns import FAIL, Attempt, run_jobs, summarize, verdict_of
 
-from . import connections, crowds, disks, large_requests, much_state, producers, small_memory
+from . import connections, crowds, disks, large_requests, limits, much_state, producers, small_memory
 from .deployment import Deployment
 
 Scenario = Callable[[Deployment], None]
@@ -56,6 +56,13 @@ SCENARIOS: dict[str, tuple[Scenario, tuple[int, ...]]] = {
     "growing-group": (much_state.growing_group, (1,)),
     "rushed-group": (much_state.rushed_group, (1,)),
     "much-metadata": (much_state.much_metadata, BOTH),
+    "checkpoint-ids": (limits.checkpoint_ids, (1,)),
+    "recent-ids": (limits.recent_ids, BOTH),
+    "brief-producers": (limits.short_lived_producers, BOTH),
+    "brief-groups": (limits.short_lived_groups, (1,)),
+    "leaked-metadata": (limits.leaked_metadata, BOTH),
+    "leaked-connections": (limits.leaked_connections, (1,)),
+    "leaked-schemas": (limits.leaked_schemas, (1,)),
     "all-features": (small_memory.all_features, BOTH),
     "compaction": (small_memory.compaction, BOTH),
     "compaction-packed": (small_memory.compaction_of_packed_batches, BOTH),

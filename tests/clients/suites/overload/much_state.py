@@ -2,6 +2,7 @@
 import struct
 import time
 
+import harness
 import wire
 from checks import equal, true
 from confluent_kafka import Consumer, KafkaError, Producer
@@ -29,6 +30,12 @@ def restart(cluster: Deployment) -> None:
         cluster.quorum_at_start = cluster.quorum()
 
 
+def set_limit(cluster: Deployment, setting: str) -> None:
+    """Change a limit of all brokers without a restart."""
+    harness.milena("configs", "--alter", "--entity-type", "brokers", "--entity-default", "--add-config", setting,
+                   "--bootstrap-server", cluster.bootstrap)
+
+
 def long_transactional_ids(cluster: Deployment) -> None:
     """A client initializes transactional ids of 32,000 bytes until they are refused."""
     cluster.limit_memory(SMALL_MIB)
@@ -48,11 +55,12 @@ def long_transactional_ids(cluster: Deployment) -> None:
     cluster.wait("the first id is initialized again", lambda: 0 in initialize(0))
 
 
-def write_everywhere(connection: wire.Connection, producer_id: int, sequence: int) -> list[int]:
+def write_everywhere(connection: wire.Connection, producer_id: int, sequence: int,
+                     topic: str = "wide", count: int = PARTITIONS) -> list[int]:
     """Write one record to every partition, and return the error codes."""
     batch = wire.batch_of(RECORD, 1, int(time.time() * 1000), producer=(producer_id, 0, sequence))
-    partitions = wire.many([struct.pack(">ii", index, len(batch)) + batch for index in range(PARTITIONS)])
-    response = connection.ask(wire.PRODUCE, 7, struct.pack(">hhi", -1, -1, 30_000) + wire.many([wire.text("wide") + partitions]))
+    partitions = wire.many([struct.pack(">ii", index, len(batch)) + batch for index in range(count)])
+    response = connection.ask(wire.PRODUCE, 7, struct.pack(">hhi", -1, -1, 30_000) + wire.many([wire.text(topic) + partitions]))
     response.take("i")
     response.text()
     return [response.take("ihqqq")[1] for _ in range(response.take("i"))]
@@ -79,9 +87,8 @@ def many_producers(cluster: Deployment) -> None:
 
 
 def check_refused_producer_resumes(cluster: Deployment) -> None:
-    """A real producer retries while producer state is full, and its records are stored once and in order when there is room."""
+    """A real producer retries while its topic has no room for producers, and its records are then stored once and in order."""
     leader = cluster.controller
-    cluster.create("late", 1, leader=leader)
     producer = Producer(cluster.client_config({"enable.idempotence": True, "batch.num.messages": 10, "linger.ms": 0}))
     errors: list[KafkaError | None] = []
 
@@ -91,13 +98,13 @@ def check_refused_producer_resumes(cluster: Deployment) -> None:
         return sum(count for labels, count in series.items() if "NotEnoughReplicas" in labels)
     before = refusals()
     for number in range(200):
-        producer.produce("late", str(number), on_delivery=lambda error, _: errors.append(error))
+        producer.produce("wide", str(number), partition=0, on_delivery=lambda error, _: errors.append(error))
     cluster.wait("the producer has been refused", lambda: refusals() > before + 2)
     equal(errors, [], "the deliveries while producer state is full")
-    cluster.admin.delete_topics(["wide"])["wide"].result(30)
+    set_limit(cluster, "milena.producer.state.bytes.max=20000000")
     equal(producer.flush(60), 0, "the number of undelivered records")
     equal(errors, [None] * 200, "the errors of the deliveries")
-    equal([int(message.value()) for message in read_to_end(cluster, "late", 1)], list(range(200)), "the stored records")
+    equal([int(message.value()) for message in read_to_end(cluster, "wide", 1) if message.value()], list(range(200)), "the stored records")
 
 
 def many_groups(cluster: Deployment) -> None:
