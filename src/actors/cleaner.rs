@@ -32,8 +32,8 @@ use milena_storage::CleaningStats;
 use milena_telemetry::cleaner_metrics::CleanerMetrics;
 use milena_telemetry::problems::{Alarm, Problems};
 use milena_wire::CollectTree as _;
-use milena_wire::model::TopicPartition;
 use milena_wire::model::health::{Kind, Problem, Severity};
+use milena_wire::model::{TopicPartition, is_internal};
 use schedule::{Dirt, Schedule};
 use settings::{CleanerSettings, CleanerSettingsSource};
 use throttle::SharedThrottle;
@@ -192,6 +192,7 @@ impl CleanerActor {
         self.publish_uncleanable();
         let now = self.parts.clock.now();
         let moving = self.parts.dirs.moving();
+        logs.retain(|log| !is_held(log));
         logs.retain(|log| !moving.contains(&log.name) && self.schedule.may_scan(&log.name, now));
         logs
     }
@@ -248,7 +249,7 @@ impl CleanerActor {
         cleanable: milena_storage::Cleanable,
         ctx: &mut Context<Self>,
     ) {
-        let Some(pool) = self.pool() else {
+        let Some(pool) = self.pool().filter(|_| !is_held(&candidate)) else {
             self.schedule.interrupted(&candidate.name);
             return;
         };
@@ -379,12 +380,19 @@ impl CleanerActor {
         if let Some(pool) = &self.pool {
             pool.throttle.set_rate(rate);
         }
-        if !same_pool && let Some(pool) = self.pool.take() {
-            pool.throttle.stop();
-            milena_net::spawn(async move { pool.threads.end().await });
+        if !same_pool {
+            self.retire_pool();
         }
         if !self.scanning {
             self.scan(ctx);
+        }
+    }
+
+    /// Interrupts the running cleanings. The next scan starts a new pool.
+    fn retire_pool(&mut self) {
+        if let Some(pool) = self.pool.take() {
+            pool.throttle.stop();
+            milena_net::spawn(async move { pool.threads.end().await });
         }
     }
 
@@ -411,6 +419,12 @@ impl CleanerActor {
         ctx.stop();
         true
     }
+}
+
+/// Whether the hold on deletion applies to a log. Internal topics are exempt, because they grow
+/// quickly, and their policy cannot be outdated.
+fn is_held(log: &Candidate) -> bool {
+    log.dir.device.hold().is_held() && !is_internal(&log.name.topic)
 }
 
 /// The minimum backoff, which keeps a backoff of zero from scanning in a busy loop.
@@ -449,6 +463,15 @@ impl Handler<MetadataChanged> for CleanerActor {
             .any(|resource| resource.kind == ResourceKind::Broker)
         {
             return;
+        }
+        if self
+            .parts
+            .dirs
+            .all()
+            .iter()
+            .any(|dir| dir.device.hold().is_held())
+        {
+            self.retire_pool();
         }
         let settings = (self.parts.source)(&changed.image);
         if settings != self.parts.settings {

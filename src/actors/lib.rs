@@ -8,6 +8,7 @@
 pub mod cleaner;
 pub mod control_plane;
 pub mod coordinator;
+pub mod deletion_hold;
 pub mod fetcher;
 pub mod groups;
 pub mod log;

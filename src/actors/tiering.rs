@@ -10,6 +10,7 @@
 //! `milena.tier.delete.delay.ms`, unless it has expired and the store is full.
 
 mod adoption;
+mod held_survey;
 mod leader;
 pub(crate) mod replica;
 mod surveys;
@@ -25,12 +26,14 @@ pub(crate) use self::leader::Leader;
 pub use self::surveys::Surveys;
 pub use self::topic_deletion::delete_topics;
 use crate::control_plane::ControllerRequest;
+use crate::deletion_hold::DeletionHold;
 use crate::runtime::byte_throttle::{ByteThrottle, RateSource};
 use crate::runtime::clock::Clock;
 use crate::runtime::disk_threads::JobFailure;
 use milena_metadata::Refusal;
 use milena_metadata::controller::{Reply, Request};
 use milena_storage::StorageError;
+use milena_telemetry::problems::Problems;
 use milena_telemetry::tier_metrics::TierMetrics;
 use milena_tier::{BoxFuture, Manifest, ManifestRef, ObjectId, Throttle, Tier, TierError};
 use milena_wire::model::{ManifestId, Moment, RemoteLog, Timestamp};
@@ -50,6 +53,8 @@ pub struct TieringParts {
     /// `milena.tier.delete.delay.ms`.
     pub delete_delay: Duration,
     pub surveys: Arc<Surveys>,
+    pub hold: DeletionHold,
+    pub problems: Problems,
     /// `remote.log.manager.copier.thread.pool.size`: the maximum number of concurrent uploads.
     pub copiers: usize,
     /// `remote.log.manager.copy.max.bytes.per.second`.
@@ -66,6 +71,8 @@ pub struct Tiering {
     retention_delay: Duration,
     delete_delay: Duration,
     pub(crate) surveys: Arc<Surveys>,
+    hold: DeletionHold,
+    problems: Problems,
     copiers: Semaphore,
     throttle: ByteThrottle,
     metrics: TierMetrics,
@@ -117,6 +124,8 @@ impl Tiering {
             retention_delay: parts.retention_delay,
             delete_delay: parts.delete_delay,
             surveys: parts.surveys,
+            hold: parts.hold,
+            problems: parts.problems,
             copiers: Semaphore::new(parts.copiers.clamp(1, Semaphore::MAX_PERMITS)),
             throttle: ByteThrottle::new(parts.clock, parts.copy_rate),
             metrics: parts.metrics,
@@ -137,6 +146,11 @@ impl Tiering {
     /// Whether `milena.tier.read.only` is set.
     fn is_read_only(&self) -> bool {
         self.tier().is_some_and(Tier::is_read_only)
+    }
+
+    /// Whether the metadata may lack the change that enabled tiering for a topic.
+    pub(crate) fn may_have_lost_tiers(&self) -> bool {
+        self.tier.is_some() && self.hold.is_since_start()
     }
 
     /// Whether the broker has been running long enough to apply retention.
@@ -167,6 +181,8 @@ impl Default for Tiering {
             retention_delay: Duration::ZERO,
             delete_delay: Duration::ZERO,
             surveys: Arc::default(),
+            hold: DeletionHold::default(),
+            problems: Problems::default(),
             copiers: 1,
             copy_rate: Arc::new(|| u64::MAX),
             metrics: TierMetrics::default(),

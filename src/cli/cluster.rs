@@ -17,6 +17,7 @@ use tokio::sync::mpsc;
 
 use super::fail;
 use super::health::{self, HealthArguments};
+use super::hold::{self, HoldArguments};
 use super::serve::{CONSOLE_AT, REGISTRY_AT};
 use super::signals::StopSignals;
 use crate::client_properties::{last_value, properties_of, read_file};
@@ -65,12 +66,15 @@ enum Action {
     ///
     /// The exit status is 0 if the check passes, 1 if it fails, and 2 if no broker is reachable.
     Health(HealthArguments),
+    /// Show, set or lift the hold on deletion, which keeps all records during a recovery.
+    Hold(HoldArguments),
 }
 
 /// Runs `milena cluster`.
 pub(super) fn run(arguments: &ClusterArguments) -> ExitCode {
     match &arguments.action {
         Some(Action::Health(arguments)) => health::run(arguments),
+        Some(Action::Hold(arguments)) => hold::run(arguments),
         None => run_local(arguments),
     }
 }

@@ -25,6 +25,7 @@ mod format;
 mod groups;
 mod health;
 mod help;
+mod hold;
 mod host;
 mod import;
 mod java_options;

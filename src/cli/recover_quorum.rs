@@ -182,31 +182,15 @@ fn recover(node: &Node, arguments: &RecoverQuorumArguments) -> Result<String, Er
         Clock::system().wall(),
     )?;
     Ok(format!(
-        "Node {} is now the only voter. Next:\n  \
-         1. Add these settings to every broker, because an outdated topic configuration can delete records. Keep the producers of tiered topics stopped until the end.\n{PAUSE_SETTINGS}\n  \
-         2. Start this node.\n  \
-         3. On every other node that has kept its disk, run this command with --rejoin={} --execute, and start that node.\n  \
-         4. Start the nodes that have lost their disks.\n  \
-         5. For partitions that stay offline, run: milena elect-leaders --election-type unclean --all-topic-partitions --dry-run\n  \
-         6. Check and correct each topic's retention and cleanup.policy, which this prints: milena configs --describe --entity-type topics --all\n  \
-         7. Do the same for the defaults of single brokers: milena configs --describe --entity-type brokers\n  \
-         8. Remove the settings of step 1, and restart the brokers.\n\
-         The runbook \"The quorum is lost\" has further checks for a log that may be outdated.\n",
+        "Node {} is now the only voter, and deletion is on hold. Brokers before version 0.3.0 ignore the hold, so upgrade them first. Next:\n  \
+         1. Start this node.\n  \
+         2. On every other node that has kept its disk, run this command with --rejoin={} --execute, and start that node.\n  \
+         3. Start the nodes that have lost their disks.\n  \
+         4. For partitions that stay offline, run: milena elect-leaders --election-type unclean --all-topic-partitions --dry-run\n  \
+         5. Lift the hold, which first lists any pending decisions: milena cluster hold --lift\n",
         node.id, log.position
     ))
 }
-
-/// The settings that pause retention, compaction and changes to tiered storage.
-const PAUSE_SETTINGS: &str = "
-       log.initial.task.delay.ms=86400000
-       log.retention.check.interval.ms=86400000
-       producer.id.expiration.check.interval.ms=86400000
-       log.cleaner.enable=false
-       milena.tier.read.only=true
-";
-
-const PAUSE_REMINDER: &str =
-    "If the other brokers have settings that pause retention, add them to this node.";
 
 const DRY_RUN: &str = "Dry run: nothing was changed. To execute this plan, add --execute.\n";
 
@@ -363,7 +347,8 @@ fn plan(node: &Node, log: &SurvivingLog, has_log: bool) -> String {
     let _ = write!(
         text,
         "  - Make node {} the only voter. The cluster ID and all partition data stay unchanged.\n  \
-         - Fence all brokers, and skip the producer ids and leader epochs that lost entries may have used.\n\n\
+         - Put deletion on hold, because an outdated topic configuration could delete records.\n  \
+         - Fence all brokers, and skip the producer ids, schema ids and leader epochs that lost entries may have used.\n\n\
          What may be lost:\n  \
          - Metadata changes after position {}: topics, partitions, configurations, ACLs, users, reassignments, ISR changes\n    \
          and uploads to tiered storage. Run this command on every surviving node, and recover from the greatest position.\n  \
@@ -446,9 +431,7 @@ fn rejoin(
     }
     let loss = match SurvivingLog::read(&node.disk, &node.metadata) {
         Ok(None) if node.has_log()? => {
-            return Ok(format!(
-                "This node's metadata log is already empty. {PAUSE_REMINDER} Then start it.\n"
-            ));
+            return Ok("This node's metadata log is already empty. Start the node.\n".to_owned());
         }
         // The metadata disk is new, or an earlier run was interrupted after it had moved the log.
         Ok(None) => return rejoin_without_log(node, arguments),
@@ -469,9 +452,7 @@ fn rejoin(
     }
     confirm(arguments)?;
     set_log_aside(&*node.disk, &node.metadata, &node.backup)?;
-    Ok(format!(
-        "{PAUSE_REMINDER} Then start it, after the recovered controller.\n"
-    ))
+    Ok("Start this node after the recovered controller.\n".to_owned())
 }
 
 /// Creates an empty metadata log, without which a node that has partitions refuses to start.
@@ -487,7 +468,7 @@ fn rejoin_without_log(node: &Node, arguments: &RecoverQuorumArguments) -> Result
     }
     confirm(arguments)?;
     set_log_aside(&*node.disk, &node.metadata, &node.backup)?;
-    Ok(format!("{PAUSE_REMINDER} Then start it.\n"))
+    Ok("Start this node.\n".to_owned())
 }
 
 /// Describes what is lost by setting `log` aside, or refuses to do that.

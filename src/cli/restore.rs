@@ -26,9 +26,9 @@ pub(crate) use controller::Controller;
 use milena_actors::runtime::clock::Clock;
 use milena_client::{ClientError, Each};
 use milena_config::{ConfigError, ServerConfig};
-use milena_metadata::EffectiveConfig;
 use milena_metadata::controller::PENDING_FACTOR;
 use milena_metadata::internal_topics::SCHEMAS;
+use milena_metadata::{EffectiveConfig, deletion_hold};
 use milena_quorum::raft::recovery::RecoveryError;
 use milena_server::backup::{self, BackupError, ClusterBackup};
 use milena_server::broker::bootstrap_users::{self, BootstrapUser};
@@ -260,9 +260,8 @@ impl Bucket {
         let committed = commit_offsets(&broker, contents).await;
         broker.stop().await?;
         committed?;
-        if !limits.is_empty() {
-            start(limits).await?.stop().await?;
-        }
+        limits.push(deletion_hold::record());
+        start(limits).await?.stop().await?;
         let metadata = self.config.log_dirs.absolute_metadata();
         if let Some(controller) = &self.controller {
             controller.take_metadata(&metadata, &self.cluster_id)?;

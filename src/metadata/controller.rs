@@ -371,6 +371,7 @@ impl Planner<'_, '_> {
 
     /// Adds a record to the plan and applies it to the planned image.
     fn write(&mut self, record: MetadataRecord) {
+        self.protect_schema_ids(&record);
         let controller = &mut *self.controller;
         controller.names.note(&controller.planned, &record);
         controller.usage.replay(&mut controller.planned, &record);

@@ -5,6 +5,7 @@
 //! and no node is safe to stop. A raised problem never blocks a restart, unless it says that the
 //! restart would fail.
 
+mod deletion_hold;
 mod nodes;
 mod partitions;
 mod settings;
@@ -82,6 +83,7 @@ pub fn assess(facts: &Facts<'_>) -> ClusterHealth {
     problems.extend(nodes::problems(facts));
     problems.extend(counts.problems());
     problems.extend(settings::problems(facts));
+    problems.extend(deletion_hold::problems(facts));
     problems.sort_by_key(|problem| problem.severity);
     for problem in &mut problems {
         let earlier = facts.recorded().filter(|it| it.is_same(problem));

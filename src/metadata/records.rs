@@ -33,6 +33,14 @@ pub struct ConfigResource {
     pub name: String,
 }
 
+impl ConfigResource {
+    /// The cluster-wide defaults of the brokers.
+    pub(crate) const ALL_BROKERS: ConfigResource = ConfigResource {
+        kind: ResourceKind::Broker,
+        name: String::new(),
+    };
+}
+
 /// An advertised listener of a broker.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EndpointRecord {
@@ -236,4 +244,15 @@ pub enum MetadataRecord {
         partition: i32,
         planned: Option<PlannedMove>,
     },
+}
+
+impl MetadataRecord {
+    /// Returns the record that sets a cluster-wide default of the brokers.
+    pub(crate) fn broker_default(key: &str, value: String) -> MetadataRecord {
+        MetadataRecord::Config {
+            resource: ConfigResource::ALL_BROKERS,
+            key: key.to_owned(),
+            value: Some(value),
+        }
+    }
 }

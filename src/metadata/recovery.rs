@@ -8,6 +8,7 @@
 
 use crate::image::Image;
 use crate::records::MetadataRecord;
+use crate::{deletion_hold, schema_ids};
 use milena_wire::model::{BrokerId, LeaderEpoch, Timestamp};
 
 /// The leader epochs and partition epochs that each partition skips at least.
@@ -57,8 +58,8 @@ pub(crate) fn initial_leader_epoch(image: &Image) -> i32 {
     (image.next_producer_id / PRODUCER_IDS_PER_EPOCH).clamp(0, EPOCH_FLOOR_MAX) as i32
 }
 
-/// Returns the records of a snapshot of `image` in which all brokers are fenced and no partition
-/// has a leader.
+/// Returns the records of a snapshot of `image` in which all brokers are fenced, no partition
+/// has a leader, deletion is on hold, and schema ids are skipped.
 ///
 /// Each ISR is kept whole, so that the first of its members to return with its data is elected.
 /// Otherwise the new controller would fence the brokers one by one, and could remove the only
@@ -91,6 +92,8 @@ pub fn recovered_records(image: &Image, now: Timestamp) -> Vec<MetadataRecord> {
         fenced: true,
     };
     records.extend(image.brokers.keys().map(fence));
+    let skipped = schema_ids::after_rollback(schema_ids::skipped(image), now);
+    records.extend([deletion_hold::record(), schema_ids::record(skipped)]);
     records
 }
 

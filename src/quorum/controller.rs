@@ -371,6 +371,11 @@ impl Handler<RemoteControllerRequest> for ControllerActor {
 /// Whether a request grows the metadata, and is therefore rejected on a full disk. Other requests
 /// are small, and some of them free space.
 fn grows_metadata(request: &Request) -> bool {
+    if let Request::AlterConfigs { resources, .. } = request
+        && let [(resource, operations)] = &resources[..]
+    {
+        return !milena_metadata::deletion_hold::is_change(resource, operations);
+    }
     matches!(
         request,
         Request::CreateTopics { .. }

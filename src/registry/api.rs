@@ -26,6 +26,9 @@ use crate::subject;
 
 /// The ids that are skipped in a restored or copied topic, whose source may have issued more.
 const ID_GAP: i32 = 100_000;
+/// The highest id that a completely lost log is assumed to have had. Imported ids often start at
+/// 100,001.
+const LOST_LOG_ID: i32 = 1_000_000;
 
 /// What a caller wants to do with a subject.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -42,6 +45,8 @@ pub struct Environment<'a> {
     pub permits: &'a dyn Fn(Action, Option<&str>) -> bool,
     /// Returns `milena.registry.id.min`.
     pub id_min: &'a dyn Fn() -> i32,
+    /// Returns `milena.registry.id.skip`.
+    pub id_skip: &'a dyn Fn() -> i32,
     pub cluster_id: &'a str,
     pub state_bytes_max: usize,
     pub response_bytes_max: usize,
@@ -73,6 +78,8 @@ struct Planner<'a> {
     request: &'a Request<'a>,
     environment: &'a Environment<'a>,
     budget: Budget,
+    /// It is read once, so that the new id and the stored floor agree.
+    id_skip: i32,
 }
 
 impl Registry {
@@ -82,6 +89,7 @@ impl Registry {
             request,
             environment,
             budget: Budget::default(),
+            id_skip: (environment.id_skip)(),
         };
         let mut plan = planner.dispatch()?;
         if plan.records.is_empty() {
@@ -96,10 +104,12 @@ impl Registry {
             .cluster
             .as_ref()
             .is_none_or(|it| it.cluster_id != environment.cluster_id)
+            || planner.pending_skip() > 0
         {
             plan.records.push(Key::Cluster.with(ClusterValue {
                 cluster_id: environment.cluster_id.to_owned(),
                 id_floor: planner.id_floor(),
+                id_skip: Some(planner.id_skip).filter(|total| *total > 0),
             }));
             // The previous registry's hard-deleted ids last only until the next compaction.
             plan.records
@@ -195,7 +205,26 @@ impl<'a> Planner<'a> {
         found.ok_or_else(|| Code::VersionNotFound.because(format!("Version {number} not found.")))
     }
 
+    /// Returns the number of ids that have yet to be skipped, because the log may have lost records.
+    fn pending_skip(&self) -> i32 {
+        let done = self.registry.cluster.as_ref().and_then(|it| it.id_skip);
+        match self.id_skip.saturating_sub(done.unwrap_or(0)) {
+            // The metadata is older than the log.
+            ..0 => ID_GAP,
+            pending => pending,
+        }
+    }
+
     fn id_floor(&self) -> i32 {
+        let floor = self.id_floor_without_skip();
+        match (self.pending_skip(), self.registry.highest_id()) {
+            (0, _) => floor,
+            (skip, 0) => floor.max(LOST_LOG_ID).saturating_add(skip),
+            (skip, highest) => floor.max(highest).saturating_add(skip),
+        }
+    }
+
+    fn id_floor_without_skip(&self) -> i32 {
         let configured = (self.environment.id_min)().saturating_sub(1);
         let after_gap = || self.registry.highest_id().saturating_add(ID_GAP);
         configured.max(match &self.registry.cluster {

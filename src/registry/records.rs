@@ -112,6 +112,9 @@ pub(crate) struct ClusterValue {
     pub(crate) cluster_id: String,
     /// New ids of all contexts are above this one.
     pub(crate) id_floor: i32,
+    /// The value of `milena.registry.id.skip` that the floor includes, unless that is 0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) id_skip: Option<i32>,
 }
 
 /// The JSON form of a schema in a record, a request or a response.

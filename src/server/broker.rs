@@ -65,6 +65,7 @@ pub mod connection_limits;
 mod console;
 mod controller_listeners;
 mod data_threads;
+mod deletion_hold;
 mod directories;
 mod disks;
 mod embedded_cluster;
@@ -428,13 +429,15 @@ impl Running {
     ) -> Result<Running, StartError> {
         self.start_monitoring(config, environment, world);
         let metadata = &self.metadata.clone();
-        match startup::enter(&self, metadata, fatal).await {
+        let sets_hold = self.disks.hold.is_requested();
+        match startup::enter(&self, metadata, fatal, world.clock).await {
             Ok(broker_epoch) => {
                 self.broker_epoch = broker_epoch;
                 if self.is_broker {
                     let deleted = metadata.send(TakeDeletedTopics).await.unwrap_or_default();
                     self.finish_directory_startup(config.node.id, deleted);
                 }
+                deletion_hold::start_review(&self, environment, world.clock, sets_hold);
                 self.disks.tier.surveys.finish_startup().await;
                 bootstrap_users::store_at_startup(&self, config, environment).await;
                 cluster_min_isr::start(&self, config.tables()).await;

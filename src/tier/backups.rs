@@ -35,8 +35,18 @@ impl Tier {
         let key = keys::generation_key(&prefix, newest.saturating_add(1), self.nonce());
         self.write(&key, Kind::Backup, &content).await?;
         existing.truncate(existing.len().saturating_sub(BACKUPS_KEPT - 1));
-        let obsolete = existing.into_iter().map(|(_, key)| key).collect();
-        match self.delete(obsolete).await {
+        // The backups from before a hold can describe topics that the cluster has lost.
+        let held = if self.is_deletion_held() {
+            BACKUPS_KEPT
+        } else {
+            0
+        };
+        let obsolete = existing
+            .into_iter()
+            .skip(held)
+            .map(|(_, key)| key)
+            .collect();
+        match self.delete_despite_hold(obsolete).await {
             Ok(()) | Err(TierError::CheckingWriters | TierError::Stopped) => {}
             // The backup itself is complete, and the next one repeats the deletion.
             Err(error) => self

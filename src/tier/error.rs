@@ -71,6 +71,9 @@ pub enum TierError {
     /// `milena.tier.read.only` is set.
     #[error("milena.tier.read.only is set")]
     ReadOnly,
+    /// `milena.deletion.hold` is set.
+    #[error("deletion is on hold")]
+    DeletionHeld,
     /// The store rejected the credentials, or they lack a permission, or the store is read-only.
     #[error("access to {store} was denied ({detail}); check the credentials and their permissions")]
     Denied {

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
 use crate::locks::lock;
@@ -40,6 +40,7 @@ struct Inner {
     /// The key of an owner marker that is known to name this cluster.
     own_marker: Mutex<Option<String>>,
     access: Mutex<Access>,
+    is_deletion_held: OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
     part_window: PartWindow,
     warnings: RateLimitedWarnings,
     /// Pages by key, the most recently used first.
@@ -67,6 +68,7 @@ impl Tier {
             random,
             own_marker: Mutex::default(),
             access: Mutex::new(Access::Unguarded),
+            is_deletion_held: OnceLock::new(),
             part_window: PartWindow::default(),
             warnings: RateLimitedWarnings::new("milena::tier", Duration::from_secs(3600)),
             pages: Mutex::default(),
@@ -170,8 +172,29 @@ impl Tier {
         Ok(())
     }
 
-    /// Deletes objects, if the store still belongs to this cluster and no copy of it uses the store.
+    /// Refuses to delete records whenever `is_held` returns true. Call this once.
+    pub fn hold_deletion_while(&self, is_held: Box<dyn Fn() -> bool + Send + Sync>) {
+        self.0.is_deletion_held.get_or_init(|| is_held);
+    }
+
+    /// Returns whether deletions fail with [`TierError::DeletionHeld`].
+    pub fn is_deletion_held(&self) -> bool {
+        self.0
+            .is_deletion_held
+            .get()
+            .is_some_and(|is_held| is_held())
+    }
+
+    /// Deletes objects, unless deletion is on hold.
     pub(crate) async fn delete(&self, keys: Vec<String>) -> Result<(), TierError> {
+        if !keys.is_empty() && self.is_deletion_held() {
+            return Err(TierError::DeletionHeld);
+        }
+        self.delete_despite_hold(keys).await
+    }
+
+    /// Deletes objects, if the store still belongs to this cluster and no copy of it uses the store.
+    pub(crate) async fn delete_despite_hold(&self, keys: Vec<String>) -> Result<(), TierError> {
         if keys.is_empty() {
             return Ok(());
         }

@@ -10,6 +10,7 @@ use actix::Recipient;
 use super::memory::GroupMemory;
 use super::topics::ImageTopics;
 pub use crate::coordinator::quota::EntryQuota as GroupQuota;
+use crate::deletion_hold::DeletionHold;
 use crate::partition::host::PartitionRouter;
 use crate::partition::settings::SettingsSource;
 use crate::partition::txn_verification::Verify;
@@ -47,6 +48,8 @@ pub struct CoordinatorSettings {
     pub load_bytes: usize,
     /// `offsets.retention.check.interval.ms`.
     pub expiry_interval: Duration,
+    /// No offsets expire while it is held.
+    pub hold: DeletionHold,
     /// `milena.decompressed.bytes.max`.
     pub decompressed_bytes_max: usize,
     /// `milena.groups.max`, counted over all arbiters.

@@ -348,7 +348,9 @@ impl Actor for GroupShardActor {
     fn started(&mut self, ctx: &mut Context<Self>) {
         self.load(ctx);
         ctx.run_interval(self.context.settings.expiry_interval, |shard, _| {
-            shard.broadcast(&Expire);
+            if !shard.context.settings.hold.is_held() {
+                shard.broadcast(&Expire);
+            }
         });
     }
 }

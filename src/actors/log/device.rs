@@ -12,6 +12,7 @@ use std::time::Duration;
 use actix::prelude::*;
 
 use super::write_back::{DirtyShare, InFlightBytes, UnflushedBytes};
+use crate::deletion_hold::DeletionHold;
 use crate::runtime::disk_threads::DiskThreads;
 use milena_storage::disk::{Disk, DiskFile};
 use milena_storage::log_dir::truncated::TruncatedRetention;
@@ -58,6 +59,7 @@ pub struct DeviceParts {
     /// The directory's lock file, which stays open while the broker runs.
     pub lock: Weak<dyn DiskFile>,
     pub metrics: Metrics,
+    pub hold: DeletionHold,
 }
 
 /// The storage and health state that all logs of a directory share.
@@ -140,6 +142,11 @@ impl Device {
 
     pub fn metrics(&self) -> &Metrics {
         &self.parts.metrics
+    }
+
+    /// The node's hold on deletion.
+    pub fn hold(&self) -> &DeletionHold {
+        &self.parts.hold
     }
 
     /// Whether the disk keeps up, so that an append may write on the arbiter.

@@ -3,7 +3,7 @@
 //!
 //! Invariant: each offset has a single writer.
 
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU8, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use prometheus_client::metrics::gauge::Gauge;
@@ -19,6 +19,8 @@ pub struct PartitionGauges {
     recovery_point: AtomicI64,
     /// The offset after the first record of the last hanging transaction that was found, or 0.
     after_hanging: AtomicI64,
+    /// 0 is unknown, 1 is not due, and 2 is due.
+    tier_retention: AtomicU8,
     topic: Arc<TopicCounters>,
     /// Once the log has failed: the gauge that counts the partition as offline.
     counted_offline: OnceLock<Gauge>,
@@ -49,6 +51,18 @@ impl PartitionGauges {
         if self.counted_offline.set(offline.clone()).is_ok() {
             offline.inc();
         }
+    }
+
+    /// Whether only the hold keeps the leader of a tiered partition from deleting records. `None`
+    /// until it has checked that.
+    pub fn is_tier_retention_due(&self) -> Option<bool> {
+        let state = self.tier_retention.load(Ordering::Acquire);
+        (state > 0).then_some(state == 2)
+    }
+
+    pub(crate) fn set_tier_retention_due(&self, is_due: Option<bool>) {
+        let state = is_due.map_or(0, |is_due| 1 + u8::from(is_due));
+        self.tier_retention.store(state, Ordering::Release);
     }
 
     /// The counters that all partitions of the topic share.

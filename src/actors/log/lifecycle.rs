@@ -116,6 +116,10 @@ impl Handler<ApplyRetention> for LogActor {
                 let limit = job_end.map_or(high_watermark, |end| end.min(high_watermark));
                 let deleted = match local_retention {
                     Some(retention) => retention.apply(log, now, limit),
+                    // DeleteRecords must still free space.
+                    None if device.hold().is_held() => {
+                        log.delete_retained(now, limit.min(log.log_start_offset()))
+                    }
                     None => log.delete_retained(now, limit),
                 };
                 let deleted = deleted.unwrap_or_else(|error| {

@@ -59,7 +59,8 @@ fn describe(
 ) -> Option<Truncated> {
     let offsets = offset.max(log.log_start_offset())..log.log_end_offset();
     let directory = PartitionDirectory::parse(log.directory().file_name()?.to_str()?)?;
-    let is_kept = !offsets.is_empty() && device.truncated_retention().ms > 0;
+    let is_kept =
+        !offsets.is_empty() && (device.truncated_retention().ms > 0 || device.hold().is_held());
     is_kept.then_some(Truncated {
         partition: directory.partition,
         offsets,

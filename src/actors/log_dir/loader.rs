@@ -4,7 +4,7 @@
 //! Called by the partition host on a disk thread; every function here may block. Invariant: a log
 //! never uses the directory or the checkpoints of an earlier topic with the same name.
 
-mod data_loss;
+pub(super) mod data_loss;
 mod duplicates;
 
 use std::path::{Path, PathBuf};

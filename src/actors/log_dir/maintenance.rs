@@ -94,6 +94,19 @@ impl LogDirActor {
         }
     }
 
+    /// Applies retention whenever a hold is lifted, because the disk may be full by then.
+    fn resume_after_hold(&mut self, ctx: &mut Context<Self>) {
+        let hold = self.dir.device.hold().clone();
+        let lifted = async move {
+            hold.wait_for(true).await;
+            hold.wait_for(false).await;
+        };
+        ctx.spawn(lifted.into_actor(self).map(|(), actor, ctx| {
+            actor.apply_retention(ctx);
+            actor.resume_after_hold(ctx);
+        }));
+    }
+
     /// Applies retention to the truncated records, and to all logs, a few at a time.
     fn apply_retention(&mut self, ctx: &mut Context<Self>) {
         if self.dir.device.is_offline() || std::mem::replace(&mut self.deleting, true) {
@@ -126,6 +139,9 @@ impl LogDirActor {
 }
 
 async fn expire_truncated(dir: Arc<LogDir>, now: Timestamp) {
+    if dir.device.hold().is_held() {
+        return;
+    }
     let device = Arc::clone(&dir.device);
     let retention = device.truncated_retention();
     let expire = move || truncated::expire(device.disk().as_ref(), device.path(), retention, now);
@@ -152,6 +168,7 @@ impl Actor for LogDirActor {
             ctx.run_later(self.intervals.first_retention, LogDirActor::apply_retention);
         }
         ctx.run_interval(self.intervals.retention, LogDirActor::apply_retention);
+        self.resume_after_hold(ctx);
         ctx.run_interval(PRODUCER_CHECK_INTERVAL, LogDirActor::release_producers);
         if let Some(scrubber) = self.scrubber.take() {
             ctx.spawn(scrubber.run().into_actor(self));

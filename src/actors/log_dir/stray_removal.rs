@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use super::LogDir;
 use super::assignment::{LogDirs, partition_named};
+use super::loader::data_loss::has_segments;
 use milena_metadata::Image;
 use milena_storage::StorageError;
 use milena_storage::log_dir::truncated;
@@ -45,6 +46,26 @@ impl LogDirs {
             strays.extend(dir.device.run(list).await?);
         }
         Ok(strays)
+    }
+
+    /// Returns the paths of the stray directories that have records, without truncated ones.
+    ///
+    /// # Errors
+    /// Fails if a directory cannot be listed.
+    pub async fn strays_with_records(
+        &self,
+        image: &Arc<Image>,
+    ) -> Result<Vec<String>, StorageError> {
+        let mut paths = Vec::new();
+        for stray in self.list_strays(image).await? {
+            let path = PathBuf::from(&stray.path);
+            if let Some((dir, ..)) = self.parse_path(&path) {
+                let disk = Arc::clone(dir.device.disk());
+                let has_records = dir.device.run(move || has_segments(&*disk, &path)).await?;
+                paths.extend(has_records.then_some(stray.path));
+            }
+        }
+        Ok(paths)
     }
 
     /// Deletes the stray directory with a path that [`Self::list_strays`] returns. The future must

@@ -20,6 +20,10 @@ pub struct TopicConfig {
     pub(super) partition: PartitionConfig,
     /// `None` if the topic is not tiered.
     pub(super) tier: Option<TierSettings>,
+    /// Whether a lost metadata change may have enabled tiering.
+    pub(super) may_have_lost_tier: bool,
+    /// `remote.log.delete.on.disable`.
+    pub(super) discards_tier: bool,
 }
 
 /// The resolved configurations of topics under one image.
@@ -27,6 +31,8 @@ pub struct ConfigCache<'a> {
     settings: &'a SettingsSource,
     of_broker: BrokerRules,
     image: &'a Image,
+    /// Whether the metadata may lack changes that enabled tiering.
+    pub(super) may_have_lost_tiers: bool,
     /// The configuration of all topics without overrides.
     plain: Option<TopicConfig>,
     own: BTreeMap<TopicId, TopicConfig>,
@@ -42,6 +48,7 @@ impl<'a> ConfigCache<'a> {
             settings,
             of_broker,
             image,
+            may_have_lost_tiers: false,
             plain: None,
             own: BTreeMap::new(),
         }
@@ -52,11 +59,16 @@ impl<'a> ConfigCache<'a> {
         let settings = self.settings;
         let image = self.image;
         let of_broker = self.of_broker;
+        let may_have_lost_tier = self.may_have_lost_tiers && !topic.is_internal();
         let read = || {
             let settings = settings(image, &topic.name);
             TopicConfig {
                 log: Arc::new(log_config(&settings, &of_broker)),
                 tier: tier_settings(&settings),
+                may_have_lost_tier: may_have_lost_tier
+                    && !settings.remote_storage_enable
+                    && !settings.compacts,
+                discards_tier: settings.remote_log_delete_on_disable,
                 partition: PartitionConfig {
                     min_insync_replicas: usize::try_from(settings.min_insync_replicas).unwrap_or(1),
                     replica_lag_time_max: of_broker.replica_lag_time_max,
@@ -64,8 +76,8 @@ impl<'a> ConfigCache<'a> {
             }
         };
         match image.config(ResourceKind::Topic, &topic.name) {
-            None => self.plain.get_or_insert_with(read),
-            Some(_) => self.own.entry(topic.id).or_insert_with(read),
+            None if !topic.is_internal() => self.plain.get_or_insert_with(read),
+            _ => self.own.entry(topic.id).or_insert_with(read),
         }
     }
 }

@@ -245,7 +245,9 @@ impl HostedPartition {
 impl PartitionOpener {
     /// Returns a cache of the topic configurations in `image`.
     pub fn rules<'a>(&'a self, image: &'a Image) -> ConfigCache<'a> {
-        ConfigCache::new(&self.settings, (self.of_broker)(image), image)
+        let mut cache = ConfigCache::new(&self.settings, (self.of_broker)(image), image);
+        cache.may_have_lost_tiers = self.tiering.may_have_lost_tiers();
+        cache
     }
 
     /// Whether the partition has a replica on this broker.
@@ -566,13 +568,17 @@ fn first_assignment(
     (first, Some(reassign))
 }
 
-/// Returns the tiering metadata of a partition that is tiered or has a manifest.
+/// Returns the tiering metadata of a partition that is tiered, or may have objects in the store.
 fn tier(rules: &TopicConfig, partition: &PartitionImage) -> Option<Box<TierAssignment>> {
     let remote = partition.remote().copied().unwrap_or_default();
-    (rules.tier.is_some() || remote.manifest.is_some()).then(|| {
+    // A topic with a manifest has that key since its tiering was disabled, so it shows no intent.
+    let is_waived = rules.discards_tier && remote.manifest.is_none();
+    let may_be_lost = rules.may_have_lost_tier && !is_waived;
+    (rules.tier.is_some() || remote.manifest.is_some() || may_be_lost).then(|| {
         let delay_ms = u64::try_from(rules.log.file_delete_delay_ms).unwrap_or(0);
         Box::new(TierAssignment {
             settings: rules.tier,
+            may_be_lost,
             delete_delay: Duration::from_millis(delay_ms),
             remote,
         })

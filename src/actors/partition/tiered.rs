@@ -32,6 +32,8 @@ pub struct TierAssignment {
     /// `file.delete.delay.ms`.
     pub delete_delay: Duration,
     pub remote: RemoteLog,
+    /// Whether the topic is not tiered, but a lost metadata change may have enabled that.
+    pub may_be_lost: bool,
 }
 
 /// Restarts a follower's log at the end of the tier, after OFFSET_MOVED_TO_TIERED_STORAGE.
@@ -135,6 +137,12 @@ impl PartitionActor {
             return assignment;
         };
         let mut tiered = self.tiered.take().unwrap_or_else(|| self.new_tiered(*tier));
+        if tiered.assignment.settings.is_some() != tier.settings.is_some()
+            && let Some(deferred) = tiered.deferred.take()
+        {
+            // A tiered partition is prepared differently.
+            ctx.cancel_future(deferred.preparation);
+        }
         tiered.assignment = *tier;
         tiered.replica.set_remote(tier.remote);
         let broker = self.partition.broker();
@@ -188,7 +196,8 @@ impl PartitionActor {
     ) -> Assignment {
         let epoch = assignment.leader_epoch;
         let role = Role::Leader;
-        let is_new_leader = tiered.assignment.settings.is_some()
+        let is_tiered = tiered.assignment.settings.is_some();
+        let is_new_leader = (is_tiered || tiered.assignment.may_be_lost)
             && assignment.leader == self.partition.broker()
             && self.partition.leadership() != Leadership { role, epoch }
             && tiered.prepared_for != Some(epoch);
@@ -211,7 +220,13 @@ impl PartitionActor {
                     return assignment;
                 }
                 let leadership = (assignment.leader, epoch);
-                let prepared = async move { replica.prepare_to_lead(leadership).await };
+                let prepared = async move {
+                    if is_tiered {
+                        replica.prepare_to_lead(leadership).await;
+                    } else {
+                        replica.rule_out_lost_tier().await;
+                    }
+                };
                 ctx.spawn(
                     prepared
                         .into_actor(self)
@@ -256,6 +271,7 @@ impl PartitionActor {
             settings,
             delete_delay,
             remote,
+            ..
         } = tiered.assignment;
         let Leadership { role, epoch } = self.partition.leadership();
         let inputs = TaskInputs {
@@ -283,12 +299,14 @@ impl PartitionActor {
         ctx: &mut Context<Self>,
     ) -> SpawnHandle {
         replica.clear_status();
+        self.gauges.set_tier_retention_due(None);
         let limits = inputs.settings.map(|settings| settings.local_retention);
         // No segment counts as copied until the replica has read the manifest.
         let remote = RemoteLog::default();
         let retention = limits.map(|limits| LocalRetention { limits, remote });
         self.log.do_send(SetLocalRetention(retention));
-        let has_work = limits.is_some() || self.tiering.tier().is_some();
+        let has_work = limits.is_some()
+            || self.tiering.tier().is_some() && replica.remote().manifest.is_some();
         let leader = inputs.leads_in.filter(|_| has_work).map(|epoch| {
             Leader::new(
                 Rc::clone(replica),

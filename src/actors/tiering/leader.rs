@@ -91,7 +91,7 @@ impl Leader {
     }
 
     /// Repeats a step that returns whether it made progress. An idle step runs again after the task
-    /// interval, or when the committed state changes.
+    /// interval, or when the committed state or the hold changes.
     async fn repeat<F>(
         &self,
         operation: TierOperation,
@@ -102,12 +102,17 @@ impl Leader {
     {
         let mut attempts = self.replica.attempts(operation, description);
         let mut updates = self.replica.remote.subscribe();
+        let hold = &self.replica.tiering.hold;
         loop {
             updates.mark_unchanged();
+            let was_held = hold.is_held();
             if attempts.check(self.note_loss(step().await)).await == Some(false) {
-                // Both a change and the timeout start the next step.
-                let _ =
-                    tokio::time::timeout(self.replica.tiering.interval, updates.changed()).await;
+                tokio::select! {
+                    biased;
+                    _ = updates.changed() => {}
+                    () = hold.wait_for(!was_held) => {}
+                    () = tokio::time::sleep(self.replica.tiering.interval) => {}
+                }
             }
         }
     }
@@ -206,7 +211,11 @@ impl Leader {
             return Ok(false);
         };
         let replica = &self.replica;
-        if !replica.tiering.applies_retention() {
+        let was_held = replica.tiering.hold.is_held();
+        if !was_held {
+            self.gauges.set_tier_retention_due(None);
+        }
+        if !was_held && !replica.tiering.applies_retention() {
             settings.retention = Limits::default();
         }
         let remote = replica.remote();
@@ -217,8 +226,8 @@ impl Leader {
         }
         let now = replica.tiering.clock.wall();
         let change = match next_retention_step(&settings, &remote, &local, now) {
-            None => return Ok(false),
-            Some(RetentionStep::Commit(change)) => change,
+            None => None,
+            Some(RetentionStep::Commit(change)) => Some(change),
             Some(RetentionStep::SearchManifest {
                 expired_before,
                 excess_bytes,
@@ -226,11 +235,15 @@ impl Leader {
                 let manifest = replica.manifest_of(&remote).await?;
                 let store = replica.store()?;
                 let start = store.retention_start(&manifest, expired_before, excess_bytes);
-                match start.await? {
-                    start if start > remote.log_start => RemoteLogChange::AdvanceStart(start),
-                    _ => return Ok(false),
-                }
+                let start = start.await?;
+                (start > remote.log_start).then_some(RemoteLogChange::AdvanceStart(start))
             }
+        };
+        if was_held {
+            self.gauges.set_tier_retention_due(Some(change.is_some()));
+        }
+        let Some(change) = change.filter(|_| !was_held && !replica.tiering.hold.is_held()) else {
+            return Ok(false);
         };
         replica
             .commit(self.leadership, remote.generation, change)
@@ -267,7 +280,9 @@ impl Leader {
         if result.is_err() {
             self.needs_full_sweep.set(true);
         }
-        if let Err(TieringError::Store(TierError::Full { .. })) = result {
+        if let Err(TieringError::Store(TierError::Full { .. })) = result
+            && !self.replica.tiering.hold.is_held()
+        {
             self.make_room(step, &base).await?;
         }
         result.map(|()| true)
@@ -467,6 +482,7 @@ impl Leader {
             let undeleted = self.undeleted.get();
             tokio::time::sleep(self.read_grace.max(self.replica.tiering.delete_delay)).await;
             loop {
+                self.replica.tiering.hold.wait_for(false).await;
                 let result = self.note_loss(self.collect(&remote, sweep, undeleted).await);
                 let is_lost = result.as_ref().is_err_and(TieringError::is_lost);
                 if attempts.check(result).await.is_some() {

@@ -99,7 +99,9 @@ impl Attempts<'_> {
         if matches!(
             error,
             TieringError::Stopped
-                | TieringError::Store(TierError::Stopped | TierError::CheckingWriters)
+                | TieringError::Store(
+                    TierError::Stopped | TierError::CheckingWriters | TierError::DeletionHeld
+                )
                 | TieringError::Rejected(_)
         ) {
             log::debug!("{name}: {description} was interrupted: {error}");
@@ -128,7 +130,8 @@ impl Replica {
         (log, reader): (Addr<LogActor>, LogReader),
         threads: DiskThreads,
     ) -> Replica {
-        let may_be_restored = tiering.tier().is_some() && tiering.surveys.is_starting();
+        let may_be_restored = tiering.tier().is_some()
+            && (tiering.surveys.is_starting() || tiering.hold.is_since_start());
         Replica {
             key,
             metrics: tiering.metrics.partition(&name),
@@ -260,6 +263,7 @@ impl Replica {
 
     /// Prepares the log of a new leader, so that it continues the tier. Retries until it succeeds.
     pub(crate) async fn prepare_to_lead(&self, leadership: (BrokerId, LeaderEpoch)) {
+        self.survey_during_hold(leadership).await;
         let surveys = &self.tiering.surveys;
         if self.awaited_survey.get() == Some(Phase::Starting) {
             // After any other failure, the leader repeats the survey before it uploads.

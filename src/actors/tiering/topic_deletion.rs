@@ -43,6 +43,7 @@ pub async fn delete_topics(tiering: Weak<Tiering>, broker: BrokerId, image: Arc<
         };
         for (topic_id, at) in &deleted_at {
             if at.elapsed() < tiering.delete_delay
+                || tiering.hold.is_held()
                 || !is_responsible(&image.load(), broker, topic_id)
             {
                 continue;
@@ -50,7 +51,9 @@ pub async fn delete_topics(tiering: Weak<Tiering>, broker: BrokerId, image: Arc<
             match delete_topic(&tiering, *topic_id).await {
                 Ok(()) => log::info!("removed the deleted topic {topic_id} from remote storage"),
                 Err(TieringError::Stopped) => return,
-                Err(TieringError::Store(TierError::CheckingWriters | TierError::Stopped)) => {}
+                Err(TieringError::Store(
+                    TierError::CheckingWriters | TierError::Stopped | TierError::DeletionHeld,
+                )) => {}
                 Err(error) => log::warn!(
                     "removing the deleted topic {topic_id} from remote storage failed and will be retried: {error}"
                 ),

@@ -103,10 +103,11 @@ fn next_steps(bucket: &Bucket, contents: &Contents, node: BrokerId) -> String {
             "The backup has no replication factors. In a cluster, run: milena replicate --replication-factor 3 --all-topics --execute".to_owned(),
         ),
         Some(factor @ 2..) => steps.push(format!(
-            "With {factor} brokers running, the topics regain their replication factors. Wait for that with: milena cluster health --wait 3600"
+            "With {factor} brokers running, the topics regain their replication factors. Wait for that with: milena cluster health --wait 3600 --ignore decision-needed"
         )),
         Some(_) => {}
     }
+    steps.push("Deletion is on hold. Lift the hold, which first lists any pending decisions: milena cluster hold --lift".to_owned());
     let mut text = format!(
         "restored as cluster {}, with one replica of each partition on node {node}. Next:\n",
         bucket.cluster_id

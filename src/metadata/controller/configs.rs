@@ -15,12 +15,14 @@ use crate::config_check::{
     check_cordoned, check_group, check_known, check_topic, check_value,
 };
 use crate::config_layers::ConfigLayers;
+use crate::deletion_hold::{self, HOLD};
 use crate::dynamic_limits;
 use crate::effective_config::entries;
 use crate::image::ConfigValues;
 use crate::min_isr::{self, MIN_ISR};
 use crate::records::{ConfigResource, MetadataRecord, ResourceKind};
 use crate::refusal::Refusal;
+use crate::schema_ids::ID_SKIP;
 use crate::topic_settings::is_tiered;
 use milena_settings::ProviderReference;
 use milena_settings::config_key::{ConfigKey, ConfigType, UpdateMode};
@@ -101,6 +103,7 @@ impl Planner<'_, '_> {
             };
         }
         if resource.kind == ResourceKind::Broker {
+            keep_recovery_keys(resource, operations, replace.then_some(&before), &mut after)?;
             self.keep_min_isr_cluster_wide(&resource.name, &before, &mut after)?;
         }
         self.validate_resource_values(resource, &before, &after)?;
@@ -110,7 +113,9 @@ impl Planner<'_, '_> {
                 resource.name
             )));
         }
-        self.require_room_for_values(resource, &after)?;
+        if !deletion_hold::is_change(resource, operations) {
+            self.require_room_for_values(resource, &after)?;
+        }
         Ok(after)
     }
 
@@ -318,6 +323,28 @@ impl Planner<'_, '_> {
             .map_err(|error| Refusal::InvalidRequest(error.0))?;
         check_broker(tables, &now, &proposed).map_err(|error| Refusal::InvalidRequest(error.0))
     }
+}
+
+/// Rejects the keys of a recovery for a single broker. Keeps their `replaced` values, because a tool
+/// that replaces all defaults would otherwise lift the hold unknowingly.
+fn keep_recovery_keys(
+    resource: &ConfigResource,
+    operations: &[ConfigOperation],
+    replaced: Option<&ConfigValues>,
+    after: &mut ConfigValues,
+) -> Result<(), Refusal> {
+    for key in [HOLD, ID_SKIP] {
+        let is_set = |it: &ConfigOperation| it.key == key && it.operation == Operation::Set;
+        if !resource.name.is_empty() && operations.iter().any(is_set) {
+            return Err(Refusal::InvalidConfig(format!(
+                "{key} cannot be set for a single broker. Set it as the default of all brokers."
+            )));
+        }
+        if let Some(value) = replaced.and_then(|values| values.get(key)) {
+            after.entry(key.to_owned()).or_insert_with(|| value.clone());
+        }
+    }
+    Ok(())
 }
 
 /// Rejects new references to config providers. Resolving one would let a client read the broker's

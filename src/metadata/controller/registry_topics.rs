@@ -1,17 +1,63 @@
-//! Validates the topic keys that concern the schema registry.
+//! Validates the topic keys that concern the schema registry, and protects its ids.
 //!
 //! Invariant: retention cannot delete the schemas of a registry that owns its topic.
 
-use super::Planner;
+use super::{Planner, UncleanElection};
 use crate::effective_config::EffectiveConfig;
 use crate::image::ConfigValues;
 use crate::internal_topics::{SCHEMAS, hands_over_to_registry};
 use crate::refusal::Refusal;
+use crate::schema_ids::{self, ELECTION_GAP};
 use crate::topic_settings::TopicSettings;
+use crate::{Image, MetadataRecord};
 use milena_settings::key;
 use milena_wire::model::is_internal;
 
+/// Whether `record` lets `_schemas` continue from a log that may lack acknowledged records.
+fn may_lose_schemas(image: &Image, record: &MetadataRecord) -> bool {
+    let schemas = |id| {
+        image
+            .topic_by_id(id)
+            .filter(|it| &*it.name == SCHEMAS)?
+            .partition(0)
+    };
+    match record {
+        // Every write is flushed, so a sole replica loses records only with its disk.
+        MetadataRecord::PartitionChange {
+            topic_id,
+            leader: Some(_),
+            ..
+        } => {
+            schemas(topic_id).is_some_and(|it| it.replicas.len() > 1)
+                && UncleanElection::of(image, record).is_some()
+        }
+        MetadataRecord::AssignDirectory {
+            broker,
+            directory,
+            partitions,
+        } => {
+            image
+                .brokers
+                .get(broker)
+                .is_some_and(|it| it.has_online(*directory))
+                && partitions
+                    .iter()
+                    .filter_map(|(id, _)| schemas(id))
+                    .any(|it| *it.isr == [*broker] && image.is_in_offline_directory(it, *broker))
+        }
+        _ => false,
+    }
+}
+
 impl Planner<'_, '_> {
+    /// Skips schema ids ahead of a record with which the newest schemas may be lost.
+    pub(super) fn protect_schema_ids(&mut self, record: &MetadataRecord) {
+        if may_lose_schemas(self.image(), record) {
+            let total = schema_ids::skipped(self.image()).saturating_add(ELECTION_GAP);
+            self.write(schema_ids::record(total));
+        }
+    }
+
     pub(super) fn validate_registry_keys(
         &self,
         name: &str,

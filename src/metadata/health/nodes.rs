@@ -10,7 +10,7 @@ use milena_wire::model::health::{Kind, Problem, Severity};
 use milena_wire::model::{BrokerId, shown};
 
 /// The usage from which a disk is reported as nearly full.
-const NEARLY_FULL_PERCENT: u64 = 90;
+pub(super) const NEARLY_FULL_PERCENT: u64 = 90;
 /// A voter counts as offline after this long without a response. The leader sends five heartbeats a
 /// second.
 const SILENCE_MAX: Duration = Duration::from_secs(1);

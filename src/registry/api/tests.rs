@@ -18,6 +18,7 @@ pub(crate) struct Fixture {
     permitted: Option<&'static str>,
     is_full: bool,
     id_min: i32,
+    id_skip: i32,
 }
 
 impl Fixture {
@@ -41,6 +42,7 @@ impl Fixture {
         let environment = Environment {
             permits: &|_, subject| self.permitted.is_none() || subject == self.permitted,
             id_min: &|| self.id_min,
+            id_skip: &|| self.id_skip,
             cluster_id: self.cluster_id,
             state_bytes_max: if self.is_full { 0 } else { usize::MAX },
             response_bytes_max: 1 << 20,
@@ -494,4 +496,35 @@ fn metadata_and_rules_that_clients_cannot_read_are_rejected() {
         );
         assert!(result.unwrap_err().message.contains(fault), "{fault}");
     }
+}
+
+#[test]
+fn each_loss_of_records_skips_ids_once_even_if_the_previous_skip_is_lost() {
+    let next_id = |fixture: &mut Fixture, size: i32| {
+        let schema = json!({ "type": "fixed", "name": "F", "size": size }).to_string();
+        let response = fixture.send(
+            &format!("POST /subjects/{size}/versions"),
+            &json!({ "schema": schema }),
+        );
+        response["id"].as_i64().unwrap()
+    };
+    for (id_min, id_skip) in [(1, 100_000), (1, 200_000), (1_000_000_000, 100_000)] {
+        let mut fixture = Fixture {
+            id_min,
+            ..Fixture::default()
+        };
+        let kept = next_id(&mut fixture, 1);
+        fixture.id_skip = id_skip;
+        let first = next_id(&mut fixture, 2);
+        assert_eq!(first, kept + i64::from(id_skip) + 1);
+        assert_eq!(next_id(&mut fixture, 3), first + 1);
+        fixture.id_skip = 0;
+        assert_eq!(next_id(&mut fixture, 4), first + 100_002);
+        assert_eq!(next_id(&mut fixture, 5), first + 100_003);
+    }
+    let mut emptied = Fixture {
+        id_skip: 100_000,
+        ..Fixture::default()
+    };
+    assert_eq!(next_id(&mut emptied, 1), 1_100_001);
 }

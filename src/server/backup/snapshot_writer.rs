@@ -209,7 +209,9 @@ impl SnapshotWriter {
             let unfinished = progress.unfinished.as_ref().map_or(&[][..], |it| &it.parts);
             let collected = partition.collect_snapshots(unfinished, delay, self.clock.wall());
             match collected.await {
-                Ok(()) => progress.collected_at = Some(Instant::now()),
+                Ok(()) | Err(TierError::DeletionHeld) => {
+                    progress.collected_at = Some(Instant::now())
+                }
                 Err(error) => {
                     log::debug!("cannot delete old snapshots of {}: {error}", source.name)
                 }

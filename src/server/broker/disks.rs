@@ -11,6 +11,7 @@ use super::object_store::TierRuntime;
 use super::world::World;
 use super::{Environment, StartError};
 use crate::monitoring::DiskWatchdog;
+use milena_actors::deletion_hold::DeletionHold;
 use milena_actors::log::device::{Device, DeviceParts, LogDirLimits};
 use milena_actors::log_dir::assignment::LogDirs;
 use milena_actors::log_dir::scrubber::{ScrubSettings, Scrubber};
@@ -57,6 +58,7 @@ pub(super) struct Disks {
     pub(super) copies: Vec<UnfinishedCopy>,
     pub(super) watchdog: DiskWatchdog,
     pub(super) tier: TierRuntime,
+    pub(super) hold: DeletionHold,
     pub(super) producer_memory: Arc<ProducerMemory>,
     pub(super) open_files: Arc<OpenFiles>,
     disk: Arc<dyn Disk>,
@@ -151,6 +153,7 @@ impl Disks {
             LogDirs::new(dirs, found.first).with_faults(unusable, absent, found.duplicates, known);
         Ok(Disks {
             tier,
+            hold: shared.hold,
             producer_memory: shared.producer_memory,
             open_files: shared.open_files,
             cluster_id,
@@ -311,6 +314,7 @@ impl Drop for Disks {
 /// The limits that the logs of all directories share.
 #[derive(Clone)]
 struct SharedLimits {
+    hold: DeletionHold,
     open_files: Arc<OpenFiles>,
     producer_memory: Arc<ProducerMemory>,
 }
@@ -321,6 +325,7 @@ impl SharedLimits {
         let bytes: u64 =
             EffectiveConfig::of_file(&tables).read(key!("milena.producer.state.bytes.max"));
         SharedLimits {
+            hold: DeletionHold::at_start(&tables),
             open_files: Arc::new(OpenFiles::new(config.limits.open_files_max)),
             producer_memory: Arc::new(ProducerMemory::new(bytes)),
         }
@@ -370,6 +375,7 @@ fn start_directory(
         },
         open_files: shared.open_files,
         producer_memory: shared.producer_memory,
+        hold: shared.hold,
         lock: Arc::downgrade(&taken.lock),
         metrics: environment.metrics.clone(),
     };

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use crate::broker::Environment;
+use crate::broker::disks::Disks;
 use milena_actors::control_plane::MetadataChanged;
 use milena_actors::groups::context::{CoordinatorSettings, GroupQuota};
 use milena_actors::groups::host::GroupHost;
@@ -15,7 +16,7 @@ use milena_actors::runtime::clock::Clock;
 use milena_actors::runtime::placement::Placement;
 use milena_actors::share_state::ShareStateClient;
 use milena_config::ServerConfig;
-use milena_metadata::{ConfigTables, EffectiveConfig};
+use milena_metadata::EffectiveConfig;
 use milena_settings::key;
 use milena_wire::model::Uuid;
 use milena_wire::record::Codec;
@@ -54,9 +55,10 @@ pub(super) fn settings(
     config: &ServerConfig,
     environment: &Environment,
     incarnation: Uuid,
-    tables: &ConfigTables,
+    disks: &Disks,
     topics: &SettingsSource,
 ) -> CoordinatorSettings {
+    let tables = &config.tables();
     let file = EffectiveConfig::of_file(tables);
     let metrics = environment.metrics.clone();
     let codec: usize = file.read(key!("offsets.topic.compression.codec"));
@@ -73,6 +75,7 @@ pub(super) fn settings(
             .unwrap_or(usize::MAX),
         quota: GroupQuota::new(file.read(key!("milena.groups.max"))),
         memory: GroupMemory::new(file.read(key!("milena.group.state.bytes.max"))),
+        hold: disks.hold.clone(),
         verifier: None,
         share_state: ShareStateClient::default(),
         on_panic: Arc::new(move |_| metrics.actor_panicked("group")),

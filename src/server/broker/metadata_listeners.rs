@@ -109,7 +109,7 @@ impl MetadataListeners {
             config,
             environment,
             world.incarnation,
-            &tables,
+            disks,
             &opening.settings,
         );
         settings.verifier = opening.verifier.clone();
@@ -138,6 +138,7 @@ impl MetadataListeners {
         others.extend([cleaner.clone().recipient(), fetchers.clone().recipient()]);
         others.push(updater);
         let hosts = router.hosts().iter().cloned().map(Addr::recipient);
+        let hold = disks.hold.listen(tables);
         MetadataListeners {
             opening,
             groups: groups.router,
@@ -149,7 +150,7 @@ impl MetadataListeners {
             quota,
             group_memory: settings.memory,
             cleaner_memory,
-            stages: vec![vec![limits], hosts.collect(), others],
+            stages: vec![vec![limits, hold], hosts.collect(), others],
             shares,
             router,
             controller_tasks: ControllerTasks {

@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use super::disks::Disks;
 use super::registrations::wait_for_registration;
 use super::running::Running;
-use super::{Environment, Fatal, listeners, tiering};
+use super::{Environment, Fatal, deletion_hold, listeners, tiering};
 use crate::monitoring::{Health, Stage};
 use milena_actors::partition::host::{HostIndex, PartitionHost, PartitionRouter};
 use milena_actors::partition::isr_changes::IsrChanges;
@@ -130,16 +130,25 @@ pub(super) async fn enter(
     running: &Running,
     metadata: &Addr<MetadataActor>,
     mut fatal: watch::Receiver<Option<Fatal>>,
+    clock: Clock,
 ) -> Result<i64, String> {
     let registration = running.registration.clone();
     let health = &running.monitoring.health;
     running
         .quorum
         .withdraw_while(running.disks.watchdog.stalled.clone());
+    let hold_stored = async {
+        if !running.disks.hold.is_requested() {
+            return Ok(());
+        }
+        let stored = deletion_hold::store(running, clock);
+        run_step(health, "a controller stores the hold on deletion", stored).await
+    };
     let entered = async {
         if !running.is_broker {
             running.quorum.wait_for_leader().await?;
             metadata.do_send(BrokerStarted);
+            hold_stored.await?;
             return Ok(NO_EPOCH);
         }
         let broker = registration.broker;
@@ -150,6 +159,7 @@ pub(super) async fn enter(
         let opened = wait_for_registration(&running.image, metadata, broker, is_expected);
         run_step(health, "its partitions are open", opened).await?;
         metadata.do_send(BrokerStarted);
+        hold_stored.await?;
         if let Some(heartbeats) = &running.quorum.heartbeats {
             running.quorum.wait_for_vote().await;
             let lease = Arc::clone(running.router.lease());

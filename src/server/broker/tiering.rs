@@ -24,6 +24,10 @@ pub(super) fn create(
     image: &Arc<ArcSwap<Image>>,
 ) -> Arc<Tiering> {
     let file = EffectiveConfig::of_file(tables);
+    if let Some(tier) = disks.tier.get() {
+        let hold = disks.hold.clone();
+        tier.hold_deletion_while(Box::new(move || hold.is_held()));
+    }
     let image = Arc::clone(image);
     let dynamic = tables.clone();
     let copy_rate = move || {
@@ -43,6 +47,8 @@ pub(super) fn create(
             .min(file.millis(key!("log.retention.check.interval.ms"))),
         delete_delay: file.millis(key!("milena.tier.delete.delay.ms")),
         surveys: Arc::clone(&disks.tier.surveys),
+        hold: disks.hold.clone(),
+        problems: environment.metrics.problems.clone(),
         copiers: file.read(key!("remote.log.manager.copier.thread.pool.size")),
         copy_rate: Arc::new(copy_rate),
         metrics: environment.metrics.tier.clone(),

@@ -11,6 +11,7 @@ mod data_loss;
 mod data_threads;
 mod delete_records;
 mod deleted_offsets;
+mod deletion_hold;
 mod disasters;
 mod disk_limits;
 mod durability;

@@ -185,7 +185,16 @@ pub(super) const KEYS: &[ConfigKey] = &[
     int("milena.registry.id.min", "1")
         .at_least(1)
         .cluster_wide()
-        .doc("The lowest id that the schema registry gives to a new schema. Raise it if schemas were lost whose ids may be in records. `milena storage restore` does so.")
+        .doc("The lowest id that the schema registry gives to a new schema. `milena storage restore` raises it.")
+        .deviates(MILENA_SPECIFIC),
+    int("milena.registry.id.skip", "0")
+        .at_least(0)
+        .cluster_wide()
+        .doc("The total number of schema ids that the registry skips because `_schemas` may have lost records. The cluster raises it after an unclean election of that topic, a quorum recovery, and a start with `milena.deletion.hold`. Only the cluster-wide default has an effect.")
+        .deviates(MILENA_SPECIFIC),
+    boolean("milena.deletion.hold", "false")
+        .cluster_wide()
+        .doc("Pauses retention, compaction, the expiry of group offsets and deletions in the object store, in the whole cluster. `milena cluster hold` sets and lifts it. Every start of a node with `true` sets it again, before that node deletes anything.")
         .deviates(MILENA_SPECIFIC),
     int("milena.lag.interval.ms", "10000")
         .at_least(10)

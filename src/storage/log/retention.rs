@@ -8,10 +8,10 @@
 
 use std::path::PathBuf;
 
-use crate::StorageError;
 use crate::disk::Disk;
 use crate::segment::SegmentInfo;
 use crate::segment::names::{DELETED_SUFFIX, FileKind, FileName};
+use crate::{LogConfig, StorageError};
 use milena_wire::model::{Offset, Timestamp};
 
 use super::{Log, LogReader, unless_transient};
@@ -88,6 +88,39 @@ impl DeletedFiles {
 }
 
 impl LogReader {
+    /// Returns whether retention under `config` would delete records, once they are committed.
+    ///
+    /// # Errors
+    /// Fails if a timestamp cannot be read.
+    #[doc(hidden)]
+    pub fn exceeds_retention(
+        &self,
+        config: &LogConfig,
+        now: Timestamp,
+    ) -> Result<bool, StorageError> {
+        self.follow(|reader| {
+            let view = reader.shared.view();
+            let has_records = view.log_start_offset < view.log_end_offset;
+            let retained = &view.segments[view.segment_at(view.log_start_offset).unwrap_or(0)..];
+            let Some((&oldest, newer)) = retained
+                .split_first()
+                .filter(|_| has_records && config.deletes)
+            else {
+                return Ok(false);
+            };
+            let newer_bytes: u64 = newer.iter().map(|segment| segment.size).sum();
+            drop(view);
+            if config.retention_bytes.is_some_and(|max| newer_bytes >= max) {
+                return Ok(true);
+            }
+            let Some(ms) = config.retention_ms else {
+                return Ok(false);
+            };
+            let newest = reader.retention_timestamp(&oldest)?;
+            Ok(newest.is_some_and(|newest| now.0.saturating_sub(newest.0) > ms))
+        })
+    }
+
     /// Returns the time by which a segment expires: its largest timestamp, or else its
     /// modification time.
     pub(super) fn retention_timestamp(

@@ -12,8 +12,8 @@ PAGES = ["runbooks.md", "quorum-recovery.md", "backup.md"]
 TEXT = "\n".join((harness.ROOT / "docs/operations" / page).read_text() for page in PAGES)
 # A loop, or a line with its continuation lines.
 COMMAND = re.compile(r"for (?s:.*?)\n *done.*|\S(?:.*\\\n)*.*")
-# The settings that pause retention and compaction.
-PAUSE = re.findall(r"## Pausing retention.*?```properties\n(.*?)```", TEXT, flags=re.DOTALL)[0]
+# The setting with which restored nodes start.
+HOLD = re.findall(r"## Restore.*?```properties\n *(.*?\n)", TEXT, flags=re.DOTALL)[0]
 PARTITIONS = 3
 PLAIN = 'org.apache.kafka.common.security.plain.PlainLoginModule required username="root" password="secret" user_root="secret";'
 LOGINS = {"listener.security.protocol.map": "CONTROLLER:SASL_PLAINTEXT,PLAINTEXT:SASL_PLAINTEXT", "sasl.enabled.mechanisms": "PLAIN",
@@ -136,3 +136,12 @@ def restart(*nodes: Node) -> None:
     for node in nodes:
         node.stop()
     start(*nodes)
+
+
+def start_with_hold(*nodes: Node) -> None:
+    """Start the nodes with deletion on hold, and remove the setting again."""
+    for node in nodes:
+        node.config.write_text(node.config.read_text() + HOLD)
+    start(*nodes)
+    for node in nodes:
+        node.config.write_text(node.config.read_text().removesuffix(HOLD))

@@ -13,7 +13,7 @@ from confluent_kafka import Producer
 
 from checks import check, equal, finish, has, true
 from harness import Node, start, wait_until
-from runbook import COMMANDS, PARTITIONS, PAUSE, TYPED, Site, lose_power, restart, typed
+from runbook import COMMANDS, PARTITIONS, TYPED, Site, lose_power, restart, start_with_hold, typed
 
 OFFLINE = "A partition is offline"
 FULL = "A disk is full"
@@ -22,6 +22,7 @@ QUORUM = "The quorum is lost"
 MAJORITY = "A majority of the voters have lost their disks"
 MISSING_TOPIC = "Recovering a missing topic"
 TRUNCATED = "Records were truncated"
+HOLD = "Deletion is on hold"
 LAG = "Consumer lag is growing"
 TRANSACTION = "A transaction hangs"
 COMBINED = ["broker,controller"] * 3
@@ -69,9 +70,10 @@ def finish_recovery(site: Site) -> None:
     site.type(MAJORITY, "--dry-run")
     site.type(MAJORITY, "--all-topic-partitions")
     wait_until("all voters are listed", lambda: len(re.findall("Leader|Follower", site.type(MAJORITY, "--replication"))) == 3)
-    wait_until("all replicas are in sync", lambda: not site.type(MAJORITY, "--under-replicated-partitions").strip())
-    equal(site.type(MAJORITY, "--unavailable-partitions").strip(), "", "offline partitions")
+    site.type(MAJORITY, "--ignore decision-needed")
+    equal(site.shell(f"{UNAVAILABLE} && milena topics --describe --under-replicated-partitions").strip(), "", "impaired partitions")
     site.wait_until_healthy()
+    has(site.type(HOLD, "--lift"), "The hold is lifted")
     site.verify()
 
 
@@ -197,7 +199,6 @@ with check("retention deletes nothing after a recovery from a log that lacks a t
         cluster("outdated", COMBINED, QUICK_EXPIRY) as site:
     one, two, three = site.nodes
     extend = "milena configs --alter --topic extended --add-config retention.ms=-1"
-    site.shell("milena configs --alter --broker 3 --add-config log.retention.bytes=1000000")
     site.shell("milena topics --create --topic extended --replica-assignment 3")
     wait_until("node 1 knows the topic", lambda: "extended" in site.shell(f"milena topics --bootstrap-server {one.bootstrap}"))
     one.stop()
@@ -212,21 +213,15 @@ with check("retention deletes nothing after a recovery from a log that lacks a t
     three.stop()
     two.lose_disk()
 
-    has(site.type(MAJORITY, "server.properties --execute", one, stdin="yes\n"), *PAUSE.splitlines(), typed(MAJORITY, "topics --all"))
+    has(site.type(MAJORITY, "server.properties --execute", one, stdin="yes\n"), typed(HOLD, "--lift"))
     site.type(METADATA_DISK, "--rejoin --execute", three, stdin="yes\n")
-    for node in site.nodes:
-        node.config.write_text(node.config.read_text() + PAUSE)
     start(*site.nodes)
-    site.wait_until_healthy()
-    # Without the pause, retention would run ten times.
+    site.type(MAJORITY, "--ignore decision-needed")
+    # Without the hold, retention would run ten times.
     time.sleep(2)
-    has(site.type(MAJORITY, "topics --all"), "extended", " retention.ms=1000 ")
-    has(site.type(MAJORITY, "--entity-type brokers"), "log.retention.bytes=1000000")
+    has(site.type(HOLD, "cluster hold"), "retention deletes records of extended", "/orders-1", "records under topics/")
+    site.type(HOLD, "--lift", status=1)
     site.shell(extend)
-    for node in site.nodes:
-        node.config.write_text(node.config.read_text().removesuffix(PAUSE))
-        restart(node)
-        site.wait_until_healthy()
 
     three.stop()
     site.shell(f"mkdir originals && mv {three.data_dir}/orders-* originals")
@@ -241,6 +236,9 @@ with check("retention deletes nothing after a recovery from a log that lacks a t
     site.type(MISSING_TOPIC, "> tiered.json", values={"topics/TOPIC_ID": f"{STORE}/topics/{topic_id}"})
     site.type(TRUNCATED, "< truncated.json", values={"truncated.json": "tiered.json"})
 
+    shutil.rmtree(f"{STORE}/topics/{topic_id}")
+    site.wait_until_healthy()
+    has(site.type(HOLD, "--lift"), "The hold is lifted")
     # The expiry of a newer record shows that retention has run.
     site.shell("milena topics --create --topic expiring --replica-assignment 3 && echo expired | milena produce --topic expiring")
     site.wait_for("milena offsets --topic expiring --time earliest", "expiring:0:1")
@@ -262,7 +260,7 @@ with check("a node that loses its metadata disk keeps the partitions of its othe
     three.spawn()
     three.wait_for_exit()
     has(three.output(), "--rejoin")
-    has(site.type(METADATA_DISK, "--rejoin --execute", three, stdin="yes\n"), "settings that pause retention")
+    has(site.type(METADATA_DISK, "--rejoin --execute", three, stdin="yes\n"), "Start this node")
     equal(typed(METADATA_DISK, "milena server.properties"), "milena server.properties")
     start(three)
     restart(three)
@@ -304,9 +302,10 @@ with check("a backup of stopped nodes is restored"), cluster("backup", COMBINED,
         node.data_dir.mkdir()
         site.type("Restore", "node-1.tar", node, values={"/var/lib/milena": node.data_dir})
         has(site.type("Restore", "/var/lib/milena", node, values={"/var/lib/milena": node.data_dir}), "0 damaged places")
-    start(*site.nodes)
-    wait_until("all partitions have leaders", lambda: not site.type("Restore", "--unavailable-partitions").strip())
+    start_with_hold(*site.nodes)
+    site.type("Restore", "--ignore decision-needed")
     site.wait_until_healthy()
+    has(site.type(HOLD, "--lift"), "The hold is lifted")
     has(site.type("Restore", "--topic orders"), "orders:0:100")
     has(site.type("Restore", "--all-groups"), "billing")
     site.verify()

@@ -12,7 +12,7 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from checks import check, equal, finish, has
 from harness import start, wait_until
 from programs import JAVA, Program
-from runbook import PARTITIONS, Site, lose_power
+from runbook import PARTITIONS, Site, lose_power, start_with_hold
 
 COMBINED = ["broker,controller"] * 3
 DEDICATED = ["broker"] * 3 + ["controller"] * 3
@@ -56,6 +56,7 @@ def upload(site: Site) -> None:
 def continue_after_recovery(site: Site) -> None:
     site.wait_until_healthy()
     site.verify()
+    has(site.type("Deletion is on hold", "--lift"), "The hold is lifted")
     upload(site)
     site.verify()
     has(site.shell("milena storage verify --bucket server.properties"), "problems: 0")
@@ -75,7 +76,7 @@ with check("a restored backup of stopped nodes serves what was uploaded after it
         shutil.rmtree(node.data_dir)
         node.data_dir.mkdir()
         site.type("Restore", "node-1.tar", node, values={"/var/lib/milena": node.data_dir})
-    start(*site.nodes)
+    start_with_hold(*site.nodes)
     continue_after_recovery(site)
 
 with check("a quorum that is recovered from a node that missed uploads serves them"), cluster("majority", COMBINED) as site:

@@ -103,6 +103,7 @@ impl GroupFixture {
             ..GroupConfig::default()
         });
         let settings = CoordinatorSettings {
+            hold: Default::default(),
             broker: NODE,
             incarnation: RUN,
             groups: Arc::new(move |_, _| Arc::clone(&config)),

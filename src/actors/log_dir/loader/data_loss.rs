@@ -128,7 +128,7 @@ impl LogLoader {
 }
 
 /// Whether a partition directory has a segment that is not empty.
-pub(super) fn has_segments(disk: &dyn Disk, path: &Path) -> Result<bool, StorageError> {
+pub(crate) fn has_segments(disk: &dyn Disk, path: &Path) -> Result<bool, StorageError> {
     let mut files = disk.list(path)?.into_iter();
     Ok(files.any(|file| file.name.ends_with(".log") && file.length > 0))
 }

@@ -290,6 +290,7 @@ impl BrokerProcess {
         let pace = Arc::new(move || Duration::from_millis(pace.lock().unwrap().below(3)));
         let threads = ThreadSource::Simulated(pace).start(&*self.disk, "disk", 2);
         let device = DeviceParts {
+            hold: Default::default(),
             id: taken.id,
             path: taken.path,
             disk: Arc::clone(&self.disk),

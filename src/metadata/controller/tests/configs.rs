@@ -307,3 +307,23 @@ fn an_oversized_list_operation_is_refused_before_it_is_applied() {
         );
     }
 }
+
+#[test]
+fn the_hold_on_deletion_is_cluster_wide_and_survives_a_replacement_of_the_defaults() {
+    use crate::deletion_hold::{HOLD, stored};
+
+    let mut cluster = Cluster::of(1);
+    let set = [(HOLD, Operation::Set, Some("true"))];
+    assert!(
+        alter(
+            &mut cluster,
+            &resource(ResourceKind::Broker, "1"),
+            false,
+            &set
+        )
+        .is_err()
+    );
+    alter(&mut cluster, &ConfigResource::ALL_BROKERS, false, &set).unwrap();
+    alter(&mut cluster, &ConfigResource::ALL_BROKERS, true, &[]).unwrap();
+    assert_eq!(stored(cluster.image()), Some(true));
+}

@@ -128,6 +128,7 @@ impl Service {
                     })
                 },
                 id_min: &|| self.leader.id_min(),
+                id_skip: &|| self.leader.id_skip(),
                 cluster_id: &self.cluster_id,
                 state_bytes_max: (self.replica.state_bytes_max)(),
                 response_bytes_max: self.config.buffer_bytes,

@@ -13,6 +13,7 @@ use bytes::Bytes;
 
 use super::admin_workloads::elect_unclean;
 use super::client::Client;
+use super::deletion_hold::set_hold;
 use super::plan::{choose, host};
 use super::reassignment::{connect, create_named};
 use super::*;
@@ -41,6 +42,8 @@ struct Plan {
     has_dedicated_controller: bool,
     min_isr: &'static str,
     elects_automatically: bool,
+    /// Whether the nodes start with a retention that only the hold keeps from deleting everything.
+    has_outdated_retention: bool,
 }
 
 impl Plan {
@@ -58,7 +61,14 @@ impl Plan {
             scenario::VOTERS
         };
         let unclean = self.elects_automatically.to_string();
+        let [retention, check_interval] = if self.has_outdated_retention {
+            ["1", "1000"]
+        } else {
+            ["-1", "300000"]
+        };
         ServerConfig::of(&[
+            ("log.retention.ms", retention),
+            ("log.retention.check.interval.ms", check_interval),
             ("node.id", &*id.to_string()),
             ("process.roles", roles),
             ("listeners", &listeners),
@@ -89,6 +99,7 @@ impl Cluster {
             has_dedicated_controller: simulation.below(2) == 0,
             min_isr: choose(&simulation, &["1", "2"]),
             elects_automatically: simulation.below(4) == 0,
+            has_outdated_retention: false,
         };
         log::info!("{plan:?}");
         let controller = plan.has_dedicated_controller.then_some(CONTROLLER);
@@ -189,6 +200,7 @@ impl Cluster {
 
     /// Makes the only voter with a disk the quorum, and perhaps restarts it before the others come.
     async fn recover_quorum(&mut self, id: usize) {
+        self.plan.has_outdated_retention = true;
         let disk = self.node(id).disk();
         let metadata = Path::new(DIRECTORY);
         let log = SurvivingLog::read(&disk, metadata).unwrap().unwrap();
@@ -227,7 +239,19 @@ impl Cluster {
         // The only electable replica may have been the late one.
         elect_unclean(&operator).await;
         self.wait_until_in_sync().await;
+        if std::mem::take(&mut self.plan.has_outdated_retention) {
+            self.lift_hold().await;
+        }
         late.is_none() && !self.plan.elects_automatically
+    }
+
+    /// Corrects the retention, and lifts the hold that the recovery has set.
+    async fn lift_hold(&self) {
+        for (id, broker) in &self.running {
+            broker.reload(&self.plan.config(*id));
+        }
+        self.simulation.pass(SETTLE).await;
+        set_hold(&self.running[&1], false).await;
     }
 
     async fn wait_until_in_sync(&self) {

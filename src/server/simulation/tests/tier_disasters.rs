@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::cluster::{config_with, start_three};
+use super::deletion_hold::{HELD, set_hold};
 use super::plan::choose;
 use super::reassignment::{admin, create, move_to};
 use super::seeds::seeds;
@@ -546,22 +547,33 @@ impl Lifetime {
         }
     }
 
-    async fn start_backup(&mut self) -> Site {
+    async fn start_backup(&mut self, settings: &[(&str, &str)]) -> Site {
         self.machines += 1;
         let host = format!("machine-{}", self.machines);
         let Site {
             simulation, store, ..
         } = &self.site;
-        Site::of(simulation, store, (&host, &self.backup), &[]).await
+        Site::of(simulation, store, (&host, &self.backup), settings).await
     }
 
     /// Replaces the broker with its backup, which may lose only what was not uploaded.
     async fn roll_back(&mut self) {
         let uploaded = self.site.remote().end;
         self.site.node.kill().await;
-        self.site.store.set_faults(StoreFaults::default());
-        self.site = self.start_backup().await;
+        let is_held = self.site.simulation.below(3) > 0;
+        // Only the hold protects the uploads of a store that is late.
+        self.site.store.set_faults(StoreFaults {
+            fail_percent: if is_held { 100 } else { 0 },
+            ..StoreFaults::default()
+        });
+        self.site = self.start_backup(is_held.then_some(HELD).as_slice()).await;
+        if is_held {
+            self.site.simulation.pass(SETTLE).await;
+            assert!(self.site.letters().send("early").await.is_err());
+            self.site.store.set_faults(StoreFaults::default());
+        }
         self.site.simulation.pass(SETTLE).await;
+        set_hold(&self.site.broker, false).await;
         let end = self.site.letters().offsets().await.unwrap().end;
         assert!(
             end >= uploaded,
@@ -573,7 +585,7 @@ impl Lifetime {
     /// Lets a copy of the broker write other records, or delete the topic.
     async fn run_copy(&mut self) {
         self.settle().await;
-        let mut copy = self.start_backup().await;
+        let mut copy = self.start_backup(&[]).await;
         copy.letters().send_all(vec!["copy"; 10]).await.unwrap();
         self.write().await;
         if copy.simulation.below(2) == 0 {

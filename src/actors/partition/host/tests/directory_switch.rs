@@ -54,6 +54,7 @@ fn other_with(disk: &Arc<dyn Disk>, checkpoints: Checkpoints) -> (Arc<LogDir>, M
         )
         .unwrap();
     let parts = DeviceParts {
+        hold: Default::default(),
         id: OTHER_ID,
         path: OTHER.into(),
         disk: Arc::clone(disk),

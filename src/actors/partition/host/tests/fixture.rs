@@ -229,6 +229,7 @@ impl Fixture {
         let random = Arc::new(move || [count.fetch_add(1, Ordering::Relaxed); 16]);
         let taken = open_directory(disk.as_ref(), &*random);
         let parts = DeviceParts {
+            hold: Default::default(),
             id: taken.id,
             path: taken.path,
             disk: Arc::clone(&disk),

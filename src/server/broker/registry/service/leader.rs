@@ -16,9 +16,9 @@ use milena_api::gateway::{Controller, StaticConfig};
 use milena_api::internal_topics;
 use milena_api::node_report::read_node_response;
 use milena_config::registry::ID_MIN;
-use milena_metadata::Image;
 use milena_metadata::effective_config::EffectiveConfig;
 use milena_metadata::internal_topics::{REGISTRY_OWNS, SCHEMAS, is_owned_by_registry};
+use milena_metadata::{Image, schema_ids};
 use milena_net::connector::{CallError, EncodedRequest, SCHEMA_LOG};
 use milena_registry::{ApiError, Code};
 use milena_settings::key;
@@ -115,6 +115,10 @@ impl Leader {
     pub(super) fn id_min(&self) -> i32 {
         EffectiveConfig::of_broker(&self.image.load(), &self.facts.tables, self.facts.broker_id)
             .read(key!(ID_MIN))
+    }
+
+    pub(super) fn id_skip(&self) -> i32 {
+        schema_ids::skipped(&self.image.load())
     }
 
     async fn call(&self, peers: &ClusterReports, request: Request) -> Response {

@@ -1,0 +1,112 @@
+//! Publishes the hold on deletion to the components of a node that delete by themselves.
+//!
+//! Invariants: deletion is held until the node has its first metadata image. A hold with which the
+//! node was started applies from then on, although the metadata receives it later.
+
+use actix::prelude::*;
+use tokio::sync::watch;
+
+use crate::control_plane::MetadataChanged;
+use milena_metadata::deletion_hold::{HOLD, stored};
+use milena_metadata::{ConfigTables, EffectiveConfig};
+use milena_settings::key;
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+struct State {
+    awaits_image: bool,
+    /// The node was started with the hold, and has yet to store it.
+    is_requested: bool,
+    is_set: bool,
+    /// Deletion has been held ever since the node started.
+    is_since_start: bool,
+}
+
+impl State {
+    fn is_held(self) -> bool {
+        self.awaits_image || self.is_requested || self.is_set
+    }
+}
+
+/// The hold as one node enforces it. Clones share it. The default is never held.
+#[derive(Debug, Clone, Default)]
+pub struct DeletionHold(watch::Sender<State>);
+
+impl DeletionHold {
+    /// Creates the hold of a node that starts with this configuration.
+    pub fn at_start(tables: &ConfigTables) -> DeletionHold {
+        DeletionHold(watch::Sender::new(State {
+            awaits_image: true,
+            is_requested: file_value(tables),
+            is_set: false,
+            is_since_start: true,
+        }))
+    }
+
+    pub fn is_held(&self) -> bool {
+        self.0.borrow().is_held()
+    }
+
+    /// Whether the node started under the current hold, so that its metadata may be outdated.
+    pub(crate) fn is_since_start(&self) -> bool {
+        self.0.borrow().is_since_start
+    }
+
+    /// Whether the node was started with the hold, and has yet to store it.
+    pub fn is_requested(&self) -> bool {
+        self.0.borrow().is_requested
+    }
+
+    /// Notes that the metadata has the requested hold, and decides from now on.
+    pub fn note_stored(&self) {
+        self.update(|state| state.is_requested = false);
+    }
+
+    /// Waits until the node has an image, and the hold has this value.
+    pub async fn wait_for(&self, is_held: bool) {
+        let mut states = self.0.subscribe();
+        // The channel stays open, because `self` is a sender.
+        let _ = states
+            .wait_for(|it| !it.awaits_image && it.is_held() == is_held)
+            .await;
+    }
+
+    /// Starts the actor that applies each image. It must be notified before the partitions.
+    pub fn listen(&self, tables: ConfigTables) -> Recipient<MetadataChanged> {
+        let hold = self.clone();
+        HoldListener { hold, tables }.start().recipient()
+    }
+
+    fn update(&self, change: impl FnOnce(&mut State)) {
+        self.0.send_if_modified(|state| {
+            let before = *state;
+            change(state);
+            state.is_since_start &= state.is_held();
+            *state != before
+        });
+    }
+}
+
+fn file_value(tables: &ConfigTables) -> bool {
+    EffectiveConfig::of_file(tables).read(key!(HOLD))
+}
+
+struct HoldListener {
+    hold: DeletionHold,
+    tables: ConfigTables,
+}
+
+impl Actor for HoldListener {
+    type Context = Context<Self>;
+}
+
+impl Handler<MetadataChanged> for HoldListener {
+    type Result = ();
+
+    fn handle(&mut self, changed: MetadataChanged, _: &mut Context<Self>) {
+        let is_set = stored(&changed.image).unwrap_or_else(|| file_value(&self.tables));
+        self.hold.update(|state| {
+            state.awaits_image = false;
+            state.is_set = is_set;
+        });
+    }
+}

@@ -1,0 +1,239 @@
+//! Finds, while deletion is on hold, the records that lifting it would delete or leave unserved.
+//!
+//! Each broker reviews its own directories, and the one with the lowest id also the object store.
+//! Invariant: a part that has not been checked is reported as such.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use tokio::time::{Instant, sleep};
+
+use super::findings::{Finding, Findings, Report, unchecked};
+use milena_actors::deletion_hold::DeletionHold;
+use milena_actors::log_dir::assignment::LogDirs;
+use milena_actors::log_dir::open_logs::OpenLog;
+use milena_actors::runtime::clock::Clock;
+use milena_metadata::deletion_hold::{HOLD, stored};
+use milena_metadata::{Image, internal_topics, is_tiered};
+use milena_storage::StorageError;
+use milena_telemetry::problems::Problems;
+use milena_tier::{Random, Tier, TierError};
+use milena_wire::model::health::{Kind, Problem, Severity};
+use milena_wire::model::{BrokerId, Timestamp, TopicId, TopicPartition};
+
+const INTERVAL: Duration = Duration::from_secs(1);
+/// The pause after a round is at least this multiple of its duration.
+const IDLE_FACTOR: u32 = 10;
+const PAUSE_MAX: Duration = Duration::from_secs(30);
+const LISTING_INTERVAL: Duration = Duration::from_secs(60);
+/// A hold of this age has probably been forgotten.
+const OVERDUE_AFTER: Duration = Duration::from_secs(24 * 3600);
+/// Flushes wait for the same threads.
+const LOGS_PER_JOB: usize = 64;
+
+/// The dependencies of the task.
+pub(super) struct Review {
+    pub(super) node: BrokerId,
+    pub(super) hold: DeletionHold,
+    pub(super) image: Arc<ArcSwap<Image>>,
+    pub(super) dirs: Arc<LogDirs>,
+    pub(super) tier: Option<Tier>,
+    pub(super) problems: Problems,
+    pub(super) random: Random,
+    pub(super) clock: Clock,
+}
+
+impl Review {
+    /// Runs until it is dropped. `is_origin` is true if the node was started with the hold.
+    pub(super) async fn run(self, is_origin: bool) {
+        loop {
+            self.hold.wait_for(true).await;
+            let tasks = async {
+                tokio::join!(biased; self.report_hold(is_origin), self.review_disks(), self.review_store());
+            };
+            tokio::select! {
+                biased;
+                () = self.hold.wait_for(false) => log::info!("the hold on deletion is lifted"),
+                () = tasks => {}
+            }
+        }
+    }
+
+    /// Reports the facts about the hold that the metadata does not show.
+    async fn report_hold(&self, is_origin: bool) {
+        let problem = |severity, subject, message, advice| {
+            Problem::new(severity, Kind::DeletionHold, message, advice).about(subject)
+        };
+        let mut overdue = self.problems.alarm();
+        let message = "deletion has been on hold for more than a day".to_owned();
+        let advice = "run `milena cluster hold --lift` before the disks fill up";
+        overdue.raise_after(
+            OVERDUE_AFTER,
+            problem(Severity::Warning, "age", message, advice),
+        );
+        let mut setting = self.problems.alarm();
+        loop {
+            let message = format!("it was started with {HOLD}=true");
+            let advice =
+                "make sure that the setting is removed, or the next start sets the hold again";
+            if stored(&self.image.load()).is_none() {
+                let message =
+                    format!("its configuration has {HOLD}=true, but the cluster has no hold");
+                let advice = "run `milena cluster hold`, with `--set` or `--lift`";
+                // The published image can lag behind the hold.
+                setting.raise_after(
+                    2 * INTERVAL,
+                    problem(Severity::Warning, "setting", message, advice),
+                );
+            } else {
+                setting
+                    .set(is_origin.then(|| problem(Severity::Notice, "setting", message, advice)));
+            }
+            sleep(INTERVAL).await;
+        }
+    }
+
+    async fn review_disks(&self) {
+        let mut report = Report::new(&self.problems);
+        report.update(unchecked("its log directories".to_owned()));
+        loop {
+            let started = Instant::now();
+            let findings = self.check_disks().await;
+            report.update(
+                findings.unwrap_or_else(|error| unchecked(format!("its log directories: {error}"))),
+            );
+            sleep((started.elapsed() * IDLE_FACTOR).clamp(INTERVAL, PAUSE_MAX)).await;
+        }
+    }
+
+    async fn check_disks(&self) -> Result<Findings, StorageError> {
+        let image = self.image.load_full();
+        let node = self.node;
+        let mut findings = Findings::new();
+        if !image.brokers.contains_key(&node) {
+            return Ok(findings);
+        }
+        // A client may have created a missing topic again, on other brokers.
+        self.dirs.set_strays_aside(&image, node, &*self.random);
+        let strays = self.dirs.strays_with_records(&image).await?;
+        findings.extend(strays.into_iter().map(|path| (Finding::StrayRecords, path)));
+        for dir in self.dirs.all().iter().filter(|it| !it.device.is_offline()) {
+            for logs in dir.logs.list().chunks(LOGS_PER_JOB) {
+                let logs = logs.to_vec();
+                let image = Arc::clone(&image);
+                let now = self.clock.wall();
+                let check = move || {
+                    let found = logs.iter().filter_map(|(name, log)| {
+                        Some((
+                            check_log(&image, node, name, log, now)?,
+                            name.topic.to_string(),
+                        ))
+                    });
+                    Ok(Vec::from_iter(found))
+                };
+                findings.extend(dir.device.run(check).await?);
+            }
+        }
+        Ok(findings)
+    }
+
+    async fn review_store(&self) {
+        let Some(tier) = &self.tier else {
+            return;
+        };
+        let is_responsible = || {
+            self.image
+                .load()
+                .alive_brokers()
+                .next()
+                .is_some_and(|it| it.id == self.node)
+        };
+        let mut report = Report::new(&self.problems);
+        let mut listing: Option<(Instant, Vec<(TopicId, i32)>)> = None;
+        loop {
+            if !is_responsible() {
+                listing = None;
+                report.update(Findings::new());
+            } else if let Some((_, partitions)) = listing
+                .as_ref()
+                .filter(|it| it.0.elapsed() < LISTING_INTERVAL)
+            {
+                report.update(unknown_objects(&self.image.load(), partitions));
+            } else {
+                if listing.is_none() {
+                    report.update(unchecked("the object store".to_owned()));
+                }
+                listing = stored_partitions(tier)
+                    .await
+                    .ok()
+                    .map(|it| (Instant::now(), it));
+                if listing.is_some() {
+                    continue;
+                }
+            }
+            sleep(INTERVAL).await;
+        }
+    }
+}
+
+/// Returns what lifting the hold would do to a log. Blocks.
+fn check_log(
+    image: &Image,
+    node: BrokerId,
+    name: &TopicPartition,
+    log: &OpenLog,
+    now: Timestamp,
+) -> Option<Finding> {
+    let mut is_due = log.reader.exceeds_retention(&log.config, now).ok();
+    if is_tiered(image, &name.topic) {
+        if image.topic(&name.topic)?.partition(name.partition)?.leader != node {
+            return None;
+        }
+        // The leader's own check leaves out the active segment.
+        is_due = is_due
+            .zip(log.gauges.is_tier_retention_due())
+            .map(|(local, whole)| local || whole);
+    }
+    let is_compacted =
+        log.config.compacts && internal_topics::names(image).all(|it| it != &*name.topic);
+    match is_due {
+        None => Some(Finding::Unchecked),
+        Some(true) => Some(Finding::Retention),
+        Some(false) => is_compacted.then_some(Finding::Compaction),
+    }
+}
+
+/// Lists the partitions that have segments in the store.
+async fn stored_partitions(tier: &Tier) -> Result<Vec<(TopicId, i32)>, TierError> {
+    if tier.owner().await?.is_none() {
+        return Err(TierError::MarkerLost {
+            store: tier.location(),
+        });
+    }
+    let mut partitions = Vec::new();
+    for id in tier.topic_ids().await? {
+        partitions.extend(
+            tier.partitions(id)
+                .await?
+                .into_iter()
+                .map(|index| (id, index)),
+        );
+    }
+    Ok(partitions)
+}
+
+fn unknown_objects(image: &Image, partitions: &[(TopicId, i32)]) -> Findings {
+    let mut findings = Findings::new();
+    for (id, index) in partitions {
+        let prefix = match image.topic_by_id(id) {
+            Some(topic) if topic.partition(*index).is_none() => {
+                format!("topics/{id}/{index}/ ({}-{index})", topic.name)
+            }
+            None if !image.remote_deletions.contains(id) => format!("topics/{id}/"),
+            _ => continue,
+        };
+        findings.insert((Finding::UnknownObjects, prefix));
+    }
+    findings
+}
