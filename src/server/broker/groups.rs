@@ -11,7 +11,7 @@ use milena_actors::groups::memory::GroupMemory;
 use milena_actors::groups::router::GroupRouter;
 use milena_actors::groups::settings::group_settings;
 use milena_actors::partition::host::{HostIndex, PartitionRouter};
-use milena_actors::partition::settings::SettingsSource;
+use milena_actors::partition::opener::PartitionOpener;
 use milena_actors::runtime::clock::Clock;
 use milena_actors::runtime::placement::Placement;
 use milena_actors::share_state::ShareStateClient;
@@ -56,9 +56,10 @@ pub(super) fn settings(
     environment: &Environment,
     incarnation: Uuid,
     disks: &Disks,
-    topics: &SettingsSource,
+    opening: &PartitionOpener,
 ) -> CoordinatorSettings {
     let tables = &config.tables();
+    let topics = &opening.settings;
     let file = EffectiveConfig::of_file(tables);
     let metrics = environment.metrics.clone();
     let codec: usize = file.read(key!("offsets.topic.compression.codec"));
@@ -76,7 +77,7 @@ pub(super) fn settings(
         quota: GroupQuota::new(file.read(key!("milena.groups.max"))),
         memory: GroupMemory::new(file.read(key!("milena.group.state.bytes.max"))),
         hold: disks.hold.clone(),
-        verifier: None,
+        verifier: opening.verifier.clone(),
         share_state: ShareStateClient::default(),
         on_panic: Arc::new(move |_| metrics.actor_panicked("group")),
         metrics: environment.metrics.clone(),

@@ -105,14 +105,8 @@ impl MetadataListeners {
         let router = startup::start_hosts(&places, &opening)
             .with_lease(lease)
             .with_tier_reader(reader);
-        let mut settings = groups::settings(
-            config,
-            environment,
-            world.incarnation,
-            disks,
-            &opening.settings,
-        );
-        settings.verifier = opening.verifier.clone();
+        let mut settings =
+            groups::settings(config, environment, world.incarnation, disks, &opening);
         settings.share_state = share_state.client.clone();
         let groups = groups::start_hosts(&places, clock, &router, &settings);
         let mut others = groups.listeners;
