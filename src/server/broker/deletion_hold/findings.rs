@@ -13,6 +13,8 @@ const LIST_BYTES_MAX: usize = 500;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Finding {
     Unchecked,
+    /// It has its own subject, because the table shows only one message for each.
+    UnlistedStore,
     Retention,
     Compaction,
     StrayRecords,
@@ -30,6 +32,11 @@ impl Finding {
                 "unchecked",
                 "the effect of lifting the hold is not known yet for",
                 "wait; if this lasts, repair the disk or the object store",
+            ],
+            Finding::UnlistedStore => [
+                "listing",
+                "the effect of lifting the hold is not known yet for",
+                "wait; if this lasts, repair the object store",
             ],
             Finding::Retention => [
                 "retention",
@@ -95,7 +102,7 @@ impl Report {
     /// Replaces the findings, and logs the new ones.
     pub(super) fn update(&mut self, findings: Findings) {
         for (finding, item) in findings.difference(&self.findings) {
-            if *finding != Finding::Unchecked {
+            if !matches!(finding, Finding::Unchecked | Finding::UnlistedStore) {
                 log::info!("{} {}", finding.text()[1], shown_path(item.as_ref()));
             }
         }

@@ -162,7 +162,7 @@ impl Review {
                 report.update(unknown_objects(&self.image.load(), partitions));
             } else {
                 if listing.is_none() {
-                    report.update(unchecked("the object store".to_owned()));
+                    report.update([(Finding::UnlistedStore, "the object store".to_owned())].into());
                 }
                 listing = stored_partitions(tier)
                     .await
