@@ -48,6 +48,8 @@ struct Expected {
     streams_groups: BTreeMap<String, String>,
     #[serde(default)]
     is_in_maintenance: bool,
+    #[serde(default)]
+    is_deletion_held: bool,
     /// The responses of the schema registry, by path.
     #[serde(default)]
     registry: BTreeMap<String, serde_json::Value>,
@@ -386,7 +388,8 @@ async fn check_producer_state(broker: &BrokerHandle, seen: &Expected) {
     }
 }
 
-/// The fixture's highest id is 4, and hard-deleted. The new schema is deleted again for the next start.
+/// The fixture's highest id follows the listed ones, and is hard-deleted. The new schema is deleted
+/// again for the next start.
 async fn check_registry(broker: &BrokerHandle, seen: &Expected) {
     let address = broker.registry_address().expect("a registry");
     let call = async |line: &str, body: &str| {
@@ -407,7 +410,18 @@ async fn check_registry(broker: &BrokerHandle, seen: &Expected) {
         assert_eq!(call(&format!("GET {path}"), "").await, *expected);
     }
     let registered = call("POST /subjects/new/versions", r#"{"schema":"\"bytes\""}"#).await;
-    assert!(registered["id"].as_i64() > Some(4), "{registered}");
+    let listed = seen.registry["/schemas?deleted=true"]
+        .as_array()
+        .expect("a list");
+    let highest = listed
+        .iter()
+        .filter_map(|it| it["id"].as_i64())
+        .max()
+        .expect("a schema")
+        + 1;
+    // Ids that the fixture has skipped are not skipped again.
+    let id = registered["id"].as_i64().expect("an id");
+    assert!((highest + 1..=highest + 2).contains(&id), "{registered}");
     call("DELETE /subjects/new", "").await;
     call("DELETE /subjects/new?permanent=true", "").await;
 }
@@ -426,14 +440,16 @@ async fn opens(fixture: &str) {
         }
         let is_in_maintenance = broker.image().operations.is_in_maintenance(BrokerId(1));
         assert_eq!(is_in_maintenance, seen.is_in_maintenance);
+        let is_held = milena::metadata::deletion_hold::stored(&broker.image());
+        assert_eq!(is_held == Some(true), seen.is_deletion_held);
         broker.stop().await.expect("stop the broker");
     }
 }
 
 /// One release per storage format, as listed in ARCHITECTURE.md.
-const RELEASES: [&str; 10] = [
+const RELEASES: [&str; 11] = [
     "ec3d493", "9bd3411", "7509321", "be1a398", "8612658", "2498a96", "368baf9e", "63124b84",
-    "da9debe5", "4069a0a6",
+    "da9debe5", "4069a0a6", "c9b4ddf4",
 ];
 
 #[tokio::test]
