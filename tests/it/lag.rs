@@ -173,16 +173,16 @@ async fn partitions_without_an_offset_count_for_a_group_without_members() {
 }
 
 #[tokio::test]
-async fn an_unknown_lag_in_burrows_route_names_all_its_causes() {
+async fn burrows_route_has_the_total_of_a_group_without_series() {
     let no_room = [("milena.metrics.partitions.max", "0")];
     let (broker, address) = start_with_two_partitions(&no_room).await;
     commit(&broker.client(&[]).unwrap().admin().unwrap(), 3).await;
     let (status, body) = wait_until("the group is measured", || {
         let response = get(address, "/v3/kafka/c/consumer/g/status", "");
-        response.1.contains("lag is unknown").then_some(response)
+        response.1.contains(r#""totallag":3"#).then_some(response)
     });
-    assert_eq!(status, 503);
-    assert!(body.contains("share coordinator"), "{body}");
+    assert_eq!(status, 200);
+    assert!(body.contains(r#""partition_count":2"#), "{body}");
     broker.stop().await.expect("stop the broker");
 }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 use milena::broker::{Broker, BrokerHandle, EmbeddedCluster, Environment, ProducerRecord};
 use milena::config::ServerConfig;
 use milena::message;
+use milena::model::health::{Kind, Problem, Severity};
 use milena::model::{Offset, TopicPartition};
 use milena::net::ReservedPort;
 use milena::protocol::messages::offset_commit_request::{
@@ -261,6 +262,13 @@ async fn group_lag_is_exported_and_every_dashboard_query_finds_its_metrics() {
         .metrics
         .tier
         .set_snapshot_time(milena::model::Timestamp(1000));
+    let mut alarm = environment.metrics.problems.alarm();
+    alarm.raise(Problem::new(
+        Severity::Warning,
+        Kind::ObjectStore,
+        String::new(),
+        "",
+    ));
     let (broker, address) = start_in(environment, &often).await;
     broker
         .create_topic("letters", 1, &[])
@@ -278,7 +286,7 @@ async fn group_lag_is_exported_and_every_dashboard_query_finds_its_metrics() {
     let text = loop {
         commit(&broker, 1).await;
         let (_, text) = get(address, "/metrics", "");
-        if text.lines().any(|line| line == lag) {
+        if text.lines().any(|line| line == lag) && text.contains("milena_problem{") {
             break text;
         }
     };
@@ -323,11 +331,7 @@ fn assert_queries_find_their_metrics(text: &str) {
                 continue;
             }
             let is_there = text.lines().any(|line| {
-                // A healthy node declares this family without a series.
-                let declaration = line
-                    .strip_prefix("# TYPE ")
-                    .filter(|_| name == "milena_problem");
-                let rest = declaration.unwrap_or(line).strip_prefix(name);
+                let rest = line.strip_prefix(name);
                 rest.is_some_and(|rest| rest.starts_with(['{', ' ']))
             });
             assert!(is_there, "{name} of {query} is not in\n{text}");

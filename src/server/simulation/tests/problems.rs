@@ -284,3 +284,27 @@ fn a_leader_whose_voters_have_lost_their_disks_does_not_flood_its_log() {
         }
     });
 }
+
+#[test]
+fn the_lag_on_an_offline_partition_is_unknown_in_burrows_route() {
+    Simulation::run(1, async |simulation| {
+        let mut scenario = Scenario::new(&simulation, "broker");
+        scenario
+            .start_with(&[("offsets.topic.num.partitions", "1")])
+            .await;
+        scenario.create_assigned_topic("single", &[&[3]]).await;
+        let client = Client::new(&simulation, "reader", 3);
+        client.find_coordinator("billing").await.unwrap();
+        scenario.pass_seconds(2).await;
+        let member = Membership {
+            id: String::new(),
+            epoch: -1,
+        };
+        let committed = client.commit("billing", &member, (scenario.topic("single"), 0), 0);
+        assert_eq!(committed.await, Ok(0));
+        scenario.node(3).kill().await;
+        scenario.pass_seconds(40).await;
+        let (status, body) = scenario.get(1, "/v3/kafka/c/consumer/billing/status").await;
+        assert!(status == 503 && body.contains("lag is unknown"), "{body}");
+    });
+}
