@@ -1,7 +1,7 @@
 //! `milena cluster hold`: shows, sets and lifts the cluster-wide hold on deletion.
 //!
-//! Invariant: without `--force`, the hold is lifted only if every broker reports that no decision is
-//! pending.
+//! Invariant: the hold is lifted only if every broker reports that no decision is pending, or an
+//! option accepts the pending ones.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -19,7 +19,8 @@ use milena_wire::model::health::{ClusterHealth, Kind, Problem, Severity};
 const SETTLE_TIME: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The pending decisions, and the problems that can hide one.
-const BLOCKING: [Kind; 9] = [
+const BLOCKING: [Kind; 10] = [
+    Kind::CoordinatorUnavailable,
     Kind::DecisionNeeded,
     Kind::RecordsTruncated,
     Kind::StaleView,
@@ -35,12 +36,15 @@ const BLOCKING: [Kind; 9] = [
 #[derive(Debug, Args)]
 pub(super) struct HoldArguments {
     /// Pause retention, compaction, the expiry of group offsets, and deletions in the object store
-    #[arg(long, conflicts_with_all = ["lift", "force"])]
+    #[arg(long, conflicts_with_all = ["lift", "accept_retention", "force"])]
     set: bool,
     /// Resume them, unless a decision is pending
     #[arg(long)]
     lift: bool,
-    /// Lift the hold despite pending decisions. This can delete records
+    /// Lift the hold although retention then deletes the listed topics' old records
+    #[arg(long, requires = "lift")]
+    accept_retention: bool,
+    /// Lift the hold despite all pending decisions. This can delete records
     #[arg(long, requires = "lift")]
     force: bool,
     #[command(flatten)]
@@ -53,7 +57,7 @@ pub(super) fn run(arguments: &HoldArguments) -> ExitCode {
         if arguments.set {
             set(session).await
         } else if arguments.lift {
-            lift(session, arguments.force).await
+            lift(session, arguments).await
         } else {
             show(session, &session.admin.cluster_health().await?).await
         }
@@ -63,7 +67,7 @@ pub(super) fn run(arguments: &HoldArguments) -> ExitCode {
 async fn set(session: &Session) -> Done {
     store(session, true).await?;
     let is_reviewed = |health: &ClusterHealth| is_held(health) && !has_subject(health, "unchecked");
-    let health = settled_health(session, is_reviewed).await.map_err(|_| {
+    let health = settled_health(session, &is_reviewed).await.map_err(|_| {
         Failure::undecided(
             "the hold is stored, but no broker has confirmed it; run `milena cluster hold`"
                 .to_owned(),
@@ -79,31 +83,34 @@ async fn set(session: &Session) -> Done {
     Ok(())
 }
 
-async fn lift(session: &Session, is_forced: bool) -> Done {
+async fn lift(session: &Session, arguments: &HoldArguments) -> Done {
     session.name_cluster();
-    if !is_forced {
-        let may_lift = |health: &ClusterHealth| {
-            !health
-                .problems
-                .iter()
-                .any(|it| is_blocking(it) && it.severity != Severity::Notice)
-        };
-        let health = settled_health(session, may_lift).await?;
+    let is_accepted = |it: &Problem| arguments.accept_retention && it.subject == "retention";
+    let may_lift = |health: &ClusterHealth| {
+        health
+            .problems
+            .iter()
+            .all(|it| !is_pending(it) || is_accepted(it))
+    };
+    let health = if arguments.force {
+        session.admin.cluster_health().await.unwrap_or_default()
+    } else {
+        // A change that the previous command has made must reach every broker first.
+        sleep(POLL_INTERVAL).await;
+        let health = settled_health(session, &may_lift).await?;
         if !is_held(&health) {
             return show(session, &health).await;
         }
         if !may_lift(&health) {
             show(session, &health).await?;
-            return Err(
-                "nothing was changed; settle these problems, or accept their effects with --force"
-                    .into(),
-            );
+            return Err("nothing was changed; settle these problems, or accept their effects: those of retention with --accept-retention, or all with --force".into());
         }
-        for problem in health
-            .problems
-            .iter()
-            .filter(|it| it.is(Kind::DeletionHold) && it.subject == "setting")
-        {
+        health
+    };
+    for problem in &health.problems {
+        if is_pending(problem) {
+            session.note(&format!("accepted: {}", problem.message));
+        } else if problem.is(Kind::DeletionHold) && problem.subject == "setting" {
             session.note(&format!("{}; {}", problem.message, problem.advice));
         }
     }
@@ -128,7 +135,7 @@ async fn store(session: &Session, is_held: bool) -> Done {
 /// Returns the first result that `is_settled` accepts, or the last one within [`SETTLE_TIME`].
 async fn settled_health(
     session: &Session,
-    is_settled: fn(&ClusterHealth) -> bool,
+    is_settled: &dyn Fn(&ClusterHealth) -> bool,
 ) -> Result<ClusterHealth, Failure> {
     let deadline = Instant::now() + SETTLE_TIME;
     loop {
@@ -169,7 +176,7 @@ async fn show(session: &Session, health: &ClusterHealth) -> Done {
         health
             .problems
             .iter()
-            .filter(|it| it.is(Kind::DeletionHold) || is_blocking(it)),
+            .filter(|it| it.is(Kind::DeletionHold) || it.is(Kind::ObjectStore) || is_blocking(it)),
     );
     let not = if is_held { "" } else { "not " };
     let mut lines = vec![format!("Deletion is {not}on hold.\n")];
@@ -187,6 +194,10 @@ fn is_held(health: &ClusterHealth) -> bool {
 
 fn is_blocking(problem: &Problem) -> bool {
     BLOCKING.iter().any(|kind| problem.is(*kind))
+}
+
+fn is_pending(problem: &Problem) -> bool {
+    is_blocking(problem) && problem.severity != Severity::Notice
 }
 
 fn has_subject(health: &ClusterHealth, subject: &str) -> bool {

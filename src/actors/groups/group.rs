@@ -33,7 +33,9 @@ use milena_coordination::transaction::messages::TransactionError;
 use milena_coordination::work::Work;
 use milena_coordination::{GroupStep, Step, Ticket};
 use milena_metadata::Image;
+use milena_telemetry::problems::Alarm;
 use milena_wire::CollectTree as _;
+use milena_wire::model::health::{Kind, Problem, Severity};
 use milena_wire::model::{CONSUMER_OFFSETS, Explanation, Moment, Offset, shown};
 use milena_wire::protocol::consumer_offsets::share::{ShareRecord, StateTopics};
 use milena_wire::protocol::consumer_offsets::{GroupRecord, Record, streams};
@@ -82,6 +84,8 @@ pub(super) struct GroupActor {
     held_work: VecDeque<(Offset, Work)>,
     timer: DeadlineTimer,
     memory: Reservation,
+    /// Raised while only the hold on deletion keeps some offsets.
+    held_expiry: Alarm,
     _permit: QuotaPermit,
     _watch: PanicWatch,
 }
@@ -91,6 +95,7 @@ impl GroupActor {
         let on_panic = Arc::clone(&parts.context.settings.on_panic);
         GroupActor {
             memory: parts.context.settings.memory.reservation(&parts.id),
+            held_expiry: parts.context.settings.metrics.problems.alarm(),
             id: parts.id,
             group: parts.group,
             context: parts.context,
@@ -515,9 +520,22 @@ impl Handler<Expire> for GroupActor {
     type Result = ();
 
     fn handle(&mut self, _: Expire, ctx: &mut Context<Self>) {
+        if self.context.settings.hold.is_held() {
+            let is_due = self.group.has_expired_offsets(self.context.now());
+            return self.held_expiry.set(is_due.then(|| held_expiry(&self.id)));
+        }
+        self.held_expiry.clear();
         let step = self.group.handle_expiry(self.context.now());
         self.apply_step(step, ctx);
     }
+}
+
+fn held_expiry(group: &str) -> Problem {
+    let message = format!(
+        "once the hold is lifted, the offsets of inactive groups expire, such as those of {group}"
+    );
+    let advice = "to keep them, start the group's consumers, or raise offsets.retention.minutes";
+    Problem::new(Severity::Warning, Kind::DecisionNeeded, message, advice).about("offsets")
 }
 
 impl Handler<Configure> for GroupActor {

@@ -42,6 +42,8 @@ use milena_wire::model::{CONSUMER_OFFSETS, Offset, shown};
 const GROUP_ID_BYTES_MAX: usize = i16::MAX as usize;
 /// How long ListGroups waits for a group that is blocked on an append.
 const LIST_TIMEOUT: Duration = Duration::from_secs(5);
+/// How often the groups report the offsets that would expire without the hold on deletion.
+const HELD_EXPIRY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A group's actor, and the number of requests forwarded to it.
 struct HostedGroup {
@@ -232,6 +234,21 @@ impl GroupShardActor {
         }
     }
 
+    /// Runs the next check for expired offsets after its interval, or when the hold changes.
+    fn schedule_expiry(&self, ctx: &mut Context<Self>) {
+        let hold = self.context.settings.hold.clone();
+        let is_held = hold.is_held();
+        let mut interval = self.context.settings.expiry_interval;
+        if is_held {
+            interval = interval.min(HELD_EXPIRY_INTERVAL);
+        }
+        let wait = async move { tokio::time::timeout(interval, hold.wait_for(!is_held)).await };
+        ctx.spawn(wait.into_actor(self).map(|_, shard, ctx| {
+            shard.broadcast(&Expire);
+            shard.schedule_expiry(ctx);
+        }));
+    }
+
     fn list(&mut self, slot: Slot<Result<Vec<Summary>, GroupError>>, ctx: &mut Context<Self>) {
         let (slots, replies) = gather(self.groups.len());
         for ((_, hosted), slot) in in_order(self.groups.iter_mut()).zip(slots) {
@@ -339,6 +356,9 @@ impl Shard for GroupShardActor {
             let permit = self.context.settings.quota.acquire_loaded(&id, ENTRY_BYTES);
             self.start_group(id, group, permit, ctx);
         }
+        if self.context.settings.hold.is_held() {
+            self.broadcast(&Expire);
+        }
     }
 }
 
@@ -347,11 +367,7 @@ impl Actor for GroupShardActor {
 
     fn started(&mut self, ctx: &mut Context<Self>) {
         self.load(ctx);
-        ctx.run_interval(self.context.settings.expiry_interval, |shard, _| {
-            if !shard.context.settings.hold.is_held() {
-                shard.broadcast(&Expire);
-            }
-        });
+        self.schedule_expiry(ctx);
     }
 }
 

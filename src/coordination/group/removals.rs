@@ -17,6 +17,7 @@ use milena_wire::protocol::consumer_offsets::GroupRecord;
 
 use super::Group;
 use super::offsets::BatchSpace;
+use super::offsets::Removal;
 
 /// The backoff after a failed append.
 const RETRY_AFTER: Duration = Duration::from_secs(30);
@@ -140,18 +141,28 @@ impl Group {
         false
     }
 
-    /// Enforces `offsets.retention.minutes`: removes expired offsets, and the group itself once it
-    /// has neither members nor offsets.
-    pub fn handle_expiry(&mut self, now: Now) -> GroupStep {
+    /// Whether [`Group::handle_expiry`] would remove an offset.
+    pub fn has_expired_offsets(&self, now: Now) -> bool {
         let mut space = BatchSpace::new(self.config.batch_bytes_max);
-        let removal = self.offsets.plan_expiry(
+        !self.plan_expiry(now, &mut space).records.is_empty()
+    }
+
+    fn plan_expiry(&self, now: Now, space: &mut BatchSpace) -> Removal {
+        self.offsets.plan_expiry(
             &self.id,
             self.offset_expiry(),
             self.config.offsets_retention,
             now.wall,
             &|topic| self.is_subscribed_to(topic),
-            &mut space,
-        );
+            space,
+        )
+    }
+
+    /// Enforces `offsets.retention.minutes`: removes expired offsets, and the group itself once it
+    /// has neither members nor offsets.
+    pub fn handle_expiry(&mut self, now: Now) -> GroupStep {
+        let mut space = BatchSpace::new(self.config.batch_bytes_max);
+        let removal = self.plan_expiry(now, &mut space);
         let mut step = Step::append(removal.records).widen();
         let mut has_more = removal.has_more;
         // A share group never expires, because its delivery state would be lost with it.

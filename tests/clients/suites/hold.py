@@ -108,11 +108,24 @@ with check("a start with the hold deletes nothing but what the operator deletes,
     site.shell("milena delete-records --topic orders --partition 0 --offset 10")
     wait_until("the segment is deleted", lambda: not (node.data_dir / f"orders-0/{0:020}.log").exists())
     equal(len(site.consumed()), 10, "the number of records")
+    has(site.shell(f"{LIFT} --accept-retention", status=1), "offsets of inactive groups expire, such as those of billing")
     site.shell(f"{LIFT} --force")
     site.wait_for("milena offsets --topic orders --time earliest", "orders:0:20")
     wait_until("the offset expires", lambda: " 7 " not in site.shell("milena groups --describe --group billing", status=None))
     restart(node)
     equal(json.loads(site.shell("milena cluster hold --output json")), {"isHeld": False, "problems": []})
+
+with check("the hold is not lifted on the review of earlier settings"), cluster("race", SINGLE) as site:
+    site.create_orders("--partitions 1")
+    site.produce(5)
+    site.shell("milena cluster hold --set")
+    for _ in range(2):
+        site.shell("milena configs --alter --topic orders --add-config retention.ms=-1")
+        site.wait_until_healthy()
+        has(site.shell(f"milena configs --alter --topic orders --add-config retention.ms=1 && {LIFT}", status=1), "deletes records of orders")
+    site.verify()
+    site.shell(f"{LIFT} --accept-retention")
+    site.wait_for("milena offsets --topic orders --time earliest", "orders:0:5")
 
 with check("a hold reaches the brokers from a controller's start or a command, and one that is down blocks its lifting"), \
         cluster("running", ["broker", "broker", "controller"]) as site:

@@ -61,7 +61,7 @@ impl Finding {
         }
     }
 
-    fn problem(self, items: &[&str]) -> Problem {
+    pub(super) fn problem(self, items: &[&str]) -> Problem {
         let [subject, start, advice] = self.text();
         let mut bytes = 0;
         let fitting = items.iter().take_while(|item| {

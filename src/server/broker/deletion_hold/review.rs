@@ -3,10 +3,10 @@
 //! Each broker reviews its own directories, and the one with the lowest id also the object store.
 //! Invariant: a part that has not been checked is reported as such.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use tokio::time::{Instant, sleep};
 
 use super::findings::{Finding, Findings, Report, unchecked};
@@ -15,7 +15,7 @@ use milena_actors::log_dir::assignment::LogDirs;
 use milena_actors::log_dir::open_logs::OpenLog;
 use milena_actors::runtime::clock::Clock;
 use milena_metadata::deletion_hold::{HOLD, stored};
-use milena_metadata::{Image, internal_topics, is_tiered};
+use milena_metadata::{Image, PartitionImage, internal_topics, is_tiered};
 use milena_storage::StorageError;
 use milena_telemetry::problems::Problems;
 use milena_tier::{Random, Tier, TierError};
@@ -23,6 +23,8 @@ use milena_wire::model::health::{Kind, Problem, Severity};
 use milena_wire::model::{BrokerId, Timestamp, TopicId, TopicPartition};
 
 const INTERVAL: Duration = Duration::from_secs(1);
+/// The logs receive their settings shortly after the image is published.
+const APPLY_TIME: Duration = Duration::from_millis(200);
 /// The pause after a round is at least this multiple of its duration.
 const IDLE_FACTOR: u32 = 10;
 const PAUSE_MAX: Duration = Duration::from_secs(30);
@@ -96,19 +98,35 @@ impl Review {
 
     async fn review_disks(&self) {
         let mut report = Report::new(&self.problems);
-        report.update(unchecked("its log directories".to_owned()));
+        let reviewed = Arc::new(ArcSwapOption::empty());
+        self.report_while_outdated(Arc::downgrade(&reviewed));
         loop {
+            let image = self.image.load_full();
+            sleep(APPLY_TIME).await;
             let started = Instant::now();
-            let findings = self.check_disks().await;
+            let findings = self.check_disks(Arc::clone(&image)).await;
             report.update(
                 findings.unwrap_or_else(|error| unchecked(format!("its log directories: {error}"))),
             );
-            sleep((started.elapsed() * IDLE_FACTOR).clamp(INTERVAL, PAUSE_MAX)).await;
+            reviewed.store(Some(image));
+            sleep((started.elapsed() * IDLE_FACTOR).clamp(INTERVAL / 2, PAUSE_MAX)).await;
         }
     }
 
-    async fn check_disks(&self) -> Result<Findings, StorageError> {
-        let image = self.image.load_full();
+    /// Makes every health check compare the metadata with that of the last complete round.
+    fn report_while_outdated(&self, reviewed: Weak<ArcSwapOption<Image>>) {
+        let current = Arc::clone(&self.image);
+        self.problems.add_check("hold review", move || {
+            let is_outdated = reviewed.upgrade().is_some_and(|reviewed| {
+                let reviewed = reviewed.load_full();
+                reviewed.is_none_or(|it| !has_same_findings(&it, &current.load()))
+            });
+            let problem = || Finding::Unchecked.problem(&["the current topics and settings"]);
+            Vec::from_iter(is_outdated.then(problem))
+        });
+    }
+
+    async fn check_disks(&self, image: Arc<Image>) -> Result<Findings, StorageError> {
         let node = self.node;
         let mut findings = Findings::new();
         if !image.brokers.contains_key(&node) {
@@ -175,6 +193,19 @@ impl Review {
             sleep(INTERVAL).await;
         }
     }
+}
+
+/// Whether the images have the same settings, partitions and leaders.
+fn has_same_findings(reviewed: &Image, current: &Image) -> bool {
+    let epoch = |partition: &PartitionImage| partition.leader_epoch;
+    reviewed.configs == current.configs
+        && reviewed.topics.size() == current.topics.size()
+        && current.topics.iter().all(|(id, now)| {
+            reviewed.topics.get(id).is_some_and(|then| {
+                let epochs = then.partitions.iter().map(epoch);
+                epochs.eq(now.partitions.iter().map(epoch))
+            })
+        })
 }
 
 /// Returns what lifting the hold would do to a log. Blocks.
