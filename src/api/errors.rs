@@ -317,7 +317,7 @@ pub fn write_outcome_code(outcome: WriteOutcome) -> ErrorCode {
     match outcome {
         WriteOutcome::Done => ErrorCode::None,
         // The next leader may or may not have the records. Clients interpret NOT_LEADER_OR_FOLLOWER
-        // and KAFKA_STORAGE_ERROR as "not written", so those cannot be used.
+        // as "not written", so it cannot be used.
         WriteOutcome::TimedOut | WriteOutcome::LeaderChanged | WriteOutcome::LogFailed => {
             ErrorCode::RequestTimedOut
         }

@@ -13,7 +13,7 @@ use milena_wire::model::{SHARE_GROUP_STATE, TRANSACTION_STATE};
 /// How long a request waits for the topic to be created.
 const CREATION_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a failed creation is a problem. Clients retry sooner.
-const PROBLEM_DURATION: Duration = Duration::from_secs(15);
+pub(crate) const PROBLEM_DURATION: Duration = Duration::from_secs(15);
 
 /// Creates the topic if it is missing. A failure is reported; the client then sees
 /// COORDINATOR_NOT_AVAILABLE and retries.

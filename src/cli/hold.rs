@@ -166,7 +166,7 @@ async fn show(session: &Session, health: &ClusterHealth) -> Done {
         return Err("the state of the hold is unknown, because no broker has current metadata; run `milena cluster health`".into());
     }
     let is_held = is_held(health);
-    if !is_held && is_stored(session).await? {
+    if health.reporter_version.is_none() && is_stored(session).await? {
         return Err(format!(
             "the cluster has a value of {HOLD}, but broker {} reports no hold; brokers before version 0.3.0 ignore it, so stop or upgrade them",
             health.reported_by

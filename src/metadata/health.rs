@@ -118,6 +118,7 @@ pub fn assess(facts: &Facts<'_>) -> ClusterHealth {
     };
     ClusterHealth {
         reported_by: facts.node,
+        reporter_version: Some(milena_wire::release::VERSION.to_owned()),
         is_stale: stale.is_some(),
         quorum_leader: facts.quorum.leader,
         partitions: counts.total,

@@ -327,7 +327,11 @@ impl PartitionTierMetrics {
     /// Counts an error, and keeps its text until the operation succeeds.
     pub fn failed(&self, operation: TierOperation, error: &dyn fmt::Display) {
         self.add(operation.errors(), 1);
-        let error = error.to_string();
+        self.stalled(operation, error.to_string());
+    }
+
+    /// Keeps the reason why an operation makes no progress, until it succeeds.
+    pub fn stalled(&self, operation: TierOperation, error: String) {
         let mut status = lock(&self.status);
         let outage = Outage::extend(status.outages.get(&operation), operation);
         status.outages.insert(operation, outage);

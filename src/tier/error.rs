@@ -83,7 +83,9 @@ pub enum TierError {
         detail: String,
     },
     /// The bucket or directory does not exist.
-    #[error("the bucket or directory of {store} does not exist; create it or correct its name")]
+    #[error(
+        "the bucket or directory of {store} does not exist; mount or create it, or correct its name"
+    )]
     NoBucket {
         /// The location of the store.
         store: String,

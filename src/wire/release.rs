@@ -14,6 +14,11 @@ pub const COMMIT: &str = match option_env!("MILENA_COMMIT") {
 /// The version of all releases that do not report one.
 pub const UNREPORTED: &str = "0.1.0";
 
+/// Whether a node with this description has the table of problems and the hold on deletion.
+pub fn is_0_3_or_later(description: &str) -> bool {
+    !description.starts_with("0.1.") && !description.starts_with("0.2.")
+}
+
 /// Returns the version, followed by the commit in parentheses if that is known.
 pub fn description() -> &'static str {
     static TEXT: LazyLock<String> = LazyLock::new(|| match COMMIT {

@@ -17,6 +17,7 @@ use milena_metadata::topic_defaults::TopicDefaults;
 use milena_metadata::{Image, TopicImage};
 use milena_net::in_turns;
 use milena_wire::message;
+use milena_wire::model::health::{Kind, Problem, Severity};
 use milena_wire::model::{BrokerId, ErrorCode, is_internal, validate_topic_name};
 use milena_wire::protocol::messages::metadata_request::MetadataRequestTopic;
 use milena_wire::protocol::messages::metadata_response::{
@@ -231,6 +232,7 @@ async fn create_missing(
     };
     let mut failures = 0usize;
     let mut first = None;
+    let mut unreported = None;
     for (name, result) in missing.into_iter().zip(results) {
         let Err(refusal) = result else { continue };
         match crate::errors::refusal_code(&refusal) {
@@ -238,11 +240,18 @@ async fn create_missing(
             code @ ErrorCode::InvalidTopicException => {
                 refused.insert(name.clone(), code);
             }
-            _ => {
+            code => {
+                // A limit reports itself.
+                if code != ErrorCode::PolicyViolation {
+                    unreported.get_or_insert_with(|| refusal.to_string());
+                }
                 failures += 1;
                 first.get_or_insert((name, refusal));
             }
         }
+    }
+    if let Some(reason) = unreported {
+        report_failed_creation(gateway, &reason);
     }
     if let Some((name, refusal)) = first {
         // Log a single line, because a request may list a hundred thousand topics.
@@ -250,6 +259,15 @@ async fn create_missing(
             "{failures} topics could not be created automatically, including {name}: {refusal}"
         ));
     }
+}
+
+/// Clients see only an unknown topic, and wait for it.
+fn report_failed_creation(gateway: &Gateway, reason: &str) {
+    let message = format!("topics cannot be created automatically: {reason}");
+    let advice = "start the missing brokers, or lower default.replication.factor";
+    let problem = Problem::new(Severity::Critical, Kind::TopicCreation, message, advice);
+    let problems = gateway.data.router.problems();
+    problems.raise_for(internal_topics::PROBLEM_DURATION, problem);
 }
 
 /// Internal topics have their own settings; all others get the broker's defaults.

@@ -13,6 +13,7 @@ use milena_net::connector::{Connector, NODE_STATUS};
 use milena_wire::model::election::ElectionPlans;
 use milena_wire::model::health::{ClusterHealth, NodeVersions, StatusRequest, StrayDirectory};
 use milena_wire::model::{BrokerId, ErrorCode};
+use milena_wire::release;
 
 /// The timeout for one broker's health check, which in turn waits for the other nodes.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(7);
@@ -35,6 +36,9 @@ impl Admin {
                 let connector = call.cluster().connector_to(Purpose::General, &host, port);
                 let request = StatusRequest::Health;
                 match send::<ClusterHealth>(&connector, &request, HEALTH_TIMEOUT).await {
+                    Ok(health) if !health.is_stale && health.reporter_version.is_none() => {
+                        return Ok(upgraded_view(&call, &connector).await.unwrap_or(health));
+                    }
                     Ok(health) if !health.is_stale => return Ok(health),
                     result => results.push(result),
                 }
@@ -148,6 +152,19 @@ impl Admin {
             send_to(call, broker, StatusRequest::RemoveStray(path)).await
         })
     }
+}
+
+/// Returns the health according to an upgraded broker, which knows more kinds of problems than the
+/// one at `earlier`.
+async fn upgraded_view(call: &Call, earlier: &Connector) -> Option<ClusterHealth> {
+    let versions = send::<NodeVersions>(earlier, &StatusRequest::Versions, VERSIONS_TIMEOUT);
+    let mut versions = versions.await.ok()?;
+    versions.retain(|_, version| version.as_deref().is_some_and(release::is_0_3_or_later));
+    let mut brokers = call.brokers().await.ok()?.into_iter();
+    let upgraded = brokers.find(|id| versions.contains_key(id))?;
+    let connector = call.cluster().connector(upgraded).ok()?;
+    let health = send::<ClusterHealth>(&connector, &StatusRequest::Health, HEALTH_TIMEOUT);
+    health.await.ok().filter(|health| !health.is_stale)
 }
 
 async fn send_to<T: DeserializeOwned>(

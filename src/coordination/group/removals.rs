@@ -16,8 +16,7 @@ use milena_wire::model::Moment;
 use milena_wire::protocol::consumer_offsets::GroupRecord;
 
 use super::Group;
-use super::offsets::BatchSpace;
-use super::offsets::Removal;
+use super::offsets::{BatchSpace, Removal};
 
 /// The backoff after a failed append.
 const RETRY_AFTER: Duration = Duration::from_secs(30);

@@ -296,10 +296,10 @@ impl Planner<'_, '_> {
                 ),
                 _ => continue,
             };
-            // A request that an empty broker would refuse too does not show a shortage.
+            // A request for more than the broker has so far does not show a shortage.
             refusals
                 .partitions
-                .set(refusals.partitions.get() + u64::from(added <= max));
+                .set(refusals.partitions.get() + u64::from(added <= level.used));
             return Err(Refusal::PolicyViolation(format!(
                 "Broker {broker} {reason} {PARTITIONS_MAX}={max}. \
                  Delete topics, add brokers, or raise the limit."

@@ -8,9 +8,6 @@ use milena_wire::model::BrokerId;
 use milena_wire::model::health::{Kind, Problem, Severity};
 use milena_wire::release;
 
-/// The versions that ignore the hold.
-const EARLIER_VERSIONS: [&str; 2] = ["0.1.", "0.2."];
-
 pub(super) fn problems(facts: &Facts<'_>) -> Vec<Problem> {
     if stored(facts.image) != Some(true) {
         return Vec::new();
@@ -34,7 +31,7 @@ fn of_broker(id: BrokerId, status: &BrokerStatus) -> Option<Problem> {
     let lacks_space = status.directories.iter().any(|it| {
         it.state == DirectoryState::Full || it.used_percent() >= Some(NEARLY_FULL_PERCENT)
     });
-    let (subject, message, advice) = if EARLIER_VERSIONS.iter().any(|it| version.starts_with(it)) {
+    let (subject, message, advice) = if !release::is_0_3_or_later(version) {
         (
             "version",
             format!(

@@ -2,13 +2,17 @@
 //! expiry.
 
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
+use rustls::pki_types::UnixTime;
 use rustls::sign::CertifiedKey;
+use webpki::KeyUsage;
 
 use super::error::TlsError;
-use super::settings::TlsSettings;
-use super::stores::{LastRead, own_key};
-use super::trust::TrustStore;
+use super::provider;
+use super::settings::{ClientAuth, TRUSTSTORE, TlsSettings};
+use super::stores::{LastRead, own_key, trusted};
+use super::trust::{PeerChain, TrustStore};
 use milena_security::certificate::Certificate;
 
 /// The maximum length of a chain, which also ends a cycle of issuers.
@@ -52,23 +56,78 @@ pub(super) fn lifetimes(key: &CertifiedKey, trusted: Option<&TrustStore>) -> Vec
         .collect()
 }
 
-/// The certificates that a keystore has now, which can differ from those in use.
+/// The certificates that a listener's files have now, which can differ from those in use.
 #[derive(Default)]
-pub struct StoredCertificates(Option<(LastRead, Result<Vec<Lifetime>, TlsError>)>);
+pub struct StoredCertificates {
+    last: Option<(LastRead, Result<Vec<Lifetime>, TlsError>)>,
+    /// Whether the truststore has ever accepted the node's own certificate. Only then does it show
+    /// what the other nodes trust.
+    was_trusted: bool,
+}
 
 impl StoredCertificates {
-    /// Returns their lifetimes. The keystore is read again only if it or the settings have changed.
+    /// Returns their lifetimes. The files are read again only if they or the settings have changed.
     ///
     /// # Errors
-    /// If the keystore is unusable.
-    pub fn read(&mut self, settings: &TlsSettings) -> Result<Vec<Lifetime>, TlsError> {
-        self.0.take_if(|(last, _)| last.is_new(settings));
-        let (_, found) = self.0.get_or_insert_with(|| {
-            let last = LastRead::new(settings);
-            let found =
-                own_key(settings).map(|key| key.map_or(Vec::new(), |it| lifetimes(&it, None)));
-            (last, found)
-        });
-        found.clone()
+    /// If a file that a start needs is unusable, or the other nodes would reject the certificate.
+    pub fn read(
+        &mut self,
+        settings: &TlsSettings,
+        is_between_nodes: bool,
+    ) -> Result<Vec<Lifetime>, TlsError> {
+        if let Some((_, found)) = self.last.as_ref().filter(|it| !it.0.is_new(settings)) {
+            return found.clone();
+        }
+        let last = (
+            LastRead::new(settings),
+            self.load(settings, is_between_nodes),
+        );
+        self.last.insert(last).1.clone()
     }
+
+    fn load(
+        &mut self,
+        settings: &TlsSettings,
+        is_between_nodes: bool,
+    ) -> Result<Vec<Lifetime>, TlsError> {
+        let needs_trust = is_between_nodes || settings.client_auth != ClientAuth::None;
+        let trusted = if needs_trust {
+            trusted(settings)?
+        } else {
+            None
+        };
+        let Some(key) = own_key(settings)? else {
+            return Ok(Vec::new());
+        };
+        if let Some(trusted) = trusted.filter(|_| is_between_nodes) {
+            if is_trusted(&key, &trusted, settings) {
+                self.was_trusted = true;
+            } else if self.was_trusted {
+                return Err(TlsError::setting(format!(
+                    "{TRUSTSTORE} no longer accepts the node's own certificate, so the nodes would reject each other"
+                )));
+            }
+        }
+        Ok(lifetimes(&key, None))
+    }
+}
+
+/// Whether a peer with this truststore accepts the certificate at the start of its validity.
+fn is_trusted(key: &CertifiedKey, trusted: &TrustStore, settings: &TlsSettings) -> bool {
+    let Some((leaf, intermediates)) = key.cert.split_first() else {
+        return false;
+    };
+    let chain = PeerChain {
+        leaf,
+        intermediates,
+    };
+    let start = lifetimes(key, None)
+        .iter()
+        .map(|it| *it.valid.start())
+        .fold(0, i64::max);
+    let time = UnixTime::since_unix_epoch(Duration::from_secs(start.unsigned_abs()));
+    let algorithms = provider(settings).signature_verification_algorithms.all;
+    [KeyUsage::server_auth(), KeyUsage::client_auth()]
+        .into_iter()
+        .any(|usage| trusted.verify(chain, usage, algorithms, time).is_ok())
 }

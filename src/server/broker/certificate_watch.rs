@@ -61,7 +61,7 @@ impl CertificateWatch {
             .iter()
             .filter_map(|it| expiry_problem(listener, it, now));
         self.expiry.set(problems.min_by_key(|it| it.severity));
-        let (delay, obstacle) = match self.stored.read(at_restart) {
+        let (delay, obstacle) = match self.stored.read(at_restart, self.is_between_nodes) {
             Err(error) => (REPLACEMENT_TIME, Some(error.to_string())),
             Ok(stored) => {
                 let mut verified = stored
@@ -77,7 +77,7 @@ impl CertificateWatch {
             return self.restart.clear();
         };
         let message = format!("it could not return after a restart: {obstacle}");
-        let advice = "put a valid certificate into the keystore of the configuration file before you stop the node";
+        let advice = "correct the keystore or truststore that the configuration names before you stop the node";
         let problem = Problem::new(Severity::Warning, Kind::RestartWouldFail, message, advice);
         self.restart.raise_after(delay, problem.about(listener));
     }

@@ -26,6 +26,7 @@ const USED_STORE_BYTES_MAX: usize = 64 << 10;
 const RETRY_INTERVAL_MAX: Duration = Duration::from_secs(5);
 /// A failure that the next retry ends is no problem.
 const FAILURE_TIME_MAX: Duration = Duration::from_secs(8);
+const RESPONSE_TIME_MAX: Duration = Duration::from_secs(15);
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The dependencies of the task.
@@ -75,15 +76,17 @@ impl TierGuard {
 
     async fn guard(&mut self) {
         let retry_interval = self.watch.interval().min(RETRY_INTERVAL_MAX);
+        self.expect_response();
         while let Err(error) = self.claim().await {
             report(&mut self.alarm, Some(&error));
             self.tier.refuse_changes(error);
             sleep(retry_interval).await;
         }
-        let image = &self.image;
+        let image = Arc::clone(&self.image);
         let registered = |id| Some(image.load().brokers.get(&id)?.incarnation);
         let mut has_rival = false;
         loop {
+            self.expect_response();
             let result = self.watch.poll(&registered).await;
             report(&mut self.alarm, result.as_ref().err());
             match &result {
@@ -101,6 +104,17 @@ impl TierGuard {
                 _ => {}
             }
             sleep(result.map_or(retry_interval, |()| self.watch.interval())).await;
+        }
+    }
+
+    /// Reports a store that hangs, whose requests fail only after minutes.
+    fn expect_response(&mut self) {
+        if !self.alarm.is_raised() {
+            let message = format!("{} does not respond", self.tier.location());
+            let advice = "check the store and the network; the broker retries by itself";
+            let problem = Problem::new(Severity::Warning, Kind::ObjectStore, message, advice);
+            self.alarm
+                .raise_after(RESPONSE_TIME_MAX, problem.about("access"));
         }
     }
 

@@ -7,6 +7,8 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use tokio::time::Instant;
+
 use super::log_watch::LogWatch;
 use super::reports::Reporter;
 use super::{BrokerView, Stage};
@@ -81,8 +83,10 @@ impl ProblemTable {
 pub(super) async fn run(reporter: Reporter) {
     let table = &reporter.table;
     let logs = LogWatch::register(&reporter.view, &table.raised);
+    let started = Instant::now();
     loop {
-        let found = match reporter.view.load_full() {
+        let is_joining = reporter.health.stage() != Stage::Serving && started.elapsed() < INTERVAL;
+        let found = match reporter.view.load_full().filter(|_| !is_joining) {
             Some(view) => check(&reporter, view, &logs).await,
             None => Some(table.raised()),
         };

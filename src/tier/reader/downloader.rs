@@ -22,6 +22,8 @@ use crate::{Tier, TierError};
 
 /// The longest sleep before the rate limit is read again.
 const RATE_RECHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// How often an unfinished job is reported. Its requests fail only after minutes.
+const STALL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Runs the downloads of a [`TierReader`](super::TierReader). Dropping it stops the reader and
 /// releases its cache files.
@@ -96,7 +98,17 @@ async fn run_job(shared: &Shared, tier: &Tier, files: &Arc<ChunkFiles>, job: Job
     if is_download {
         metrics.add(TierCount::FetchRequests, 1);
     }
-    let loaded = match load(tier, files, &job).await {
+    let mut has_stalled = false;
+    let mut loading = std::pin::pin!(load(tier, files, &job));
+    let result = loop {
+        if let Ok(result) = tokio::time::timeout(STALL_INTERVAL, &mut loading).await {
+            break result;
+        }
+        has_stalled = true;
+        let reason = format!("{} hangs or is very slow", tier.location());
+        metrics.stalled(TierOperation::Fetch, reason);
+    };
+    let loaded = match result {
         Ok(loaded) => loaded,
         Err(error) => {
             shared.report_failure(&job.log, &metrics, &error);
@@ -111,6 +123,8 @@ async fn run_job(shared: &Shared, tier: &Tier, files: &Arc<ChunkFiles>, job: Job
             TierCount::FetchBytes,
             job.chunk_length().unwrap_or(0).into(),
         );
+    }
+    if is_download || has_stalled {
         metrics.succeeded(TierOperation::Fetch);
     }
     let evicted = lock(&shared.running)

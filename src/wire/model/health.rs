@@ -57,6 +57,8 @@ pub struct NodeHealth {
 #[serde(default, rename_all = "camelCase")]
 pub struct ClusterHealth {
     pub reported_by: BrokerId,
+    /// The version of that node. Those before 0.3.0 send none.
+    pub reporter_version: Option<String>,
     /// Whether the metadata of that node may be outdated. The counts are then the last known ones.
     pub is_stale: bool,
     /// The active controller, if a majority of the voters confirms it.

@@ -87,12 +87,12 @@ def issue(node: Node, seconds: int) -> int:
 
 
 @contextlib.contextmanager
-def cluster_with_tls(last_role: str) -> Iterator[list[Node]]:
+def cluster_with_tls(last_role: str, name: str = "tls") -> Iterator[list[Node]]:
     """Start three voters that use TLS between them, and plaintext for clients."""
     pathlib.Path("ca.conf").write_text(AUTHORITY)
     pathlib.Path("index.txt").touch()
     harness.run("openssl", "req", "-x509", *NEW_KEY, "-keyout", "ca.key", "-out", "ca.pem", "-subj", "/CN=authority", "-days", 365)
-    nodes = [Node(f"tls-{last_role[:6]}", number, role) for number, role in enumerate(["broker,controller"] * 2 + [last_role], 1)]
+    nodes = [Node(f"{name}-{last_role[:6]}", number, role) for number, role in enumerate(["broker,controller"] * 2 + [last_role], 1)]
     for node in nodes:
         issue(node, 100 * DAY)
         listeners = f"PLAINTEXT://{node.bootstrap},INTERNAL://127.0.0.1:{harness.free_port()},CONTROLLER://{node.controller}"
@@ -129,7 +129,23 @@ for role in ("broker,controller", "controller"):
         last.wait_until_ready()
         milena(first.bootstrap, *HEALTH, *WAIT)
 
-with check("revoked credentials of the bucket are reported, with the reads, uploads and backups that fail"), contextlib.ExitStack() as stack:
+with check("a truststore with which a node could not return blocks its stop"), cluster_with_tls("broker,controller", "trust") as (first, _, _):
+    truststore = pathlib.Path("ca.pem")
+    intact = truststore.read_text()
+    other = harness.run("openssl", "req", "-x509", *NEW_KEY, "-keyout", "other.key", "-subj", "/CN=other").stdout
+    for content, cause in (("", "ssl.truststore.location=ca.pem"), (other, "no longer accepts")):
+        milena(first.bootstrap, *HEALTH, *WAIT)
+        truststore.write_text(content)
+        has(wait_for_problem(first, "restart-would-fail")["message"], cause)
+        truststore.write_text(intact)
+    milena(first.bootstrap, *HEALTH, *WAIT)
+
+with check("a topic that cannot be created automatically is reported"), broker("automatic", "default.replication.factor=3") as node:
+    Producer({"bootstrap.servers": node.bootstrap}).list_topics("fresh", timeout=30)
+    has(wait_for_problem(node, "topic-creation")["advice"], "default.replication.factor")
+    milena(node.bootstrap, *HEALTH, *WAIT)
+
+with check("revoked credentials and a hanging bucket are reported, with the reads, uploads and backups that fail"), contextlib.ExitStack() as stack:
     store = stores.Minio(pathlib.Path.cwd() / "minio")
     stack.callback(store.kill)
     store.start()
@@ -163,6 +179,14 @@ with check("revoked credentials of the bucket are reported, with the reads, uplo
     harness.wait_for_value("the offsets that were read", read_more, list(range(100)))
     milena(node.bootstrap, *HEALTH, *WAIT)
     wait_until("the log has the end", lambda: "cleared [uploads-stalled]" in node.output())
+    node.stop()
+    node.start()
+    store.pause()
+    consumer.assign([TopicPartition("cold", 0, 0)])
+    has(wait_for_problem(node, "object-store", "reads")["message"], "hangs")
+    has(wait_for_problem(node, "object-store", "access")["message"], "does not respond")
+    store.resume()
+    milena(node.bootstrap, *HEALTH, *WAIT)
 
 with check("a coordinator that cannot load and a compaction that fails are reported"), \
         broker("damaged", "log.roll.ms=1", "log.cleaner.backoff.ms=3600000") as node:

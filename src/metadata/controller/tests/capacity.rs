@@ -114,6 +114,7 @@ fn generated_topics_leave_room_for_others() {
     );
     assert!(results[7].is_ok() && is_refused(&results[8], "named test-*"));
     cluster.topic(topic("orders", 5, 1));
+    cluster.create(vec![topic("large", 90, 1)]);
     cluster.submit(Request::CreateTopics {
         topics: vec![topic("trial", 6, 1)],
         validate_only: true,

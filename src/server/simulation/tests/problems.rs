@@ -63,6 +63,18 @@ impl Scenario {
 }
 
 #[test]
+fn a_restart_raises_no_alarm_about_its_metadata() {
+    Simulation::run(1, async |simulation| {
+        let mut scenario = Scenario::with_topic(&simulation).await;
+        warnings::capture();
+        scenario.take_last_broker().stop().await.unwrap();
+        let _broker = scenario.node(3).start(voter_config(3)).await.unwrap();
+        scenario.pass_seconds(30).await;
+        assert_eq!(warnings::containing("[stale-view]"), [""; 0]);
+    });
+}
+
+#[test]
 fn lost_brokers_are_logged_once_although_nobody_checks() {
     Simulation::run(1, async |simulation| {
         let mut scenario = Scenario::with_topic(&simulation).await;

@@ -61,6 +61,7 @@ kinds! {
     UploadsStalled = "uploads-stalled", "operations/tiered-storage.md#when-the-store-fails";
     BackupStalled = "backup-stalled", "operations/tiered-storage.md#when-the-store-fails";
     CoordinatorUnavailable = "coordinator-unavailable", "operations/runbooks.md#a-coordinator-cannot-load";
+    TopicCreation = "topic-creation", "operations/cluster.md#cluster-wide-settings";
     CompactionStopped = "compaction-stopped", "operations/runbooks.md#compaction-has-stopped";
     LogDamaged = "log-damaged", "operations/runbooks.md#a-log-is-damaged";
     TransactionHanging = "transaction-hanging", "operations/runbooks.md#a-transaction-hangs";
