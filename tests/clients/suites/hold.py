@@ -122,7 +122,8 @@ with check("the hold is not lifted on the review of earlier settings"), cluster(
     for _ in range(2):
         site.shell("milena configs --alter --topic orders --add-config retention.ms=-1")
         site.wait_until_healthy()
-        has(site.shell(f"milena configs --alter --topic orders --add-config retention.ms=1 && {LIFT}", status=1), "deletes records of orders")
+        refusal = site.shell(f"milena configs --alter --topic orders --add-config retention.ms=1 && {LIFT}", status=1)
+        has(refusal, "deletes records of orders")
     site.verify()
     site.shell(f"{LIFT} --accept-retention")
     site.wait_for("milena offsets --topic orders --time earliest", "orders:0:5")

@@ -322,6 +322,10 @@ fn a_lifted_hold_returns_only_with_a_start_that_has_the_setting() {
         )
         .await;
         alter_hold(&broker, None).await;
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "sleeping would simulate a day of heartbeats"
+        )]
         tokio::time::advance(Duration::from_secs(24 * 3600)).await;
         assert_health(
             &simulation,
