@@ -12,7 +12,10 @@ use milena::simulation::{Node, Simulation};
 
 /// Longer than the timeouts that react to a failure.
 const SETTLING_SECONDS: u64 = 90;
-const MEASURED_SECONDS: u64 = 240;
+/// A channel allocates its second block for the 32nd message, and then reuses the two. The periodic
+/// health check takes this long to send as many.
+const CHANNEL_CYCLE_SECONDS: u64 = 330;
+const MEASURED_SECONDS: u64 = CHANNEL_CYCLE_SECONDS;
 /// Less than 100 bytes for each heartbeat of one node.
 const GROWTH_BYTES_MAX: usize = 10_000;
 
@@ -60,6 +63,8 @@ fn the_heap_of_an_idle_cluster_does_not_grow() {
             ["broker-1", "broker-2", "broker-3"].map(|name| simulation.node(name));
         let brokers = tokio::join!(start(&mut one, 1), start(&mut two, 2), start(&mut three, 3));
         brokers.0.create_topic("letters", 3, &[]).await.unwrap();
+        let cycle = Duration::from_secs(CHANNEL_CYCLE_SECONDS);
+        simulation.pass(cycle).await;
         assert_steady(&simulation, "in a healthy cluster").await;
         three.kill().await;
         assert_steady(&simulation, "while a node was down").await;
