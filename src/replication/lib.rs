@@ -10,6 +10,7 @@ pub mod fetcher;
 pub mod first_sequences;
 mod follower;
 mod leader;
+pub mod log_location;
 mod messages;
 pub mod partition;
 mod purgatory;
