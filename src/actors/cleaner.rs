@@ -192,7 +192,7 @@ impl CleanerActor {
         self.publish_uncleanable();
         let now = self.parts.clock.now();
         let moving = self.parts.dirs.moving();
-        logs.retain(|log| !is_held(log));
+        logs.retain(|log| !is_held(log, self.parts.clock));
         logs.retain(|log| !moving.contains(&log.name) && self.schedule.may_scan(&log.name, now));
         logs
     }
@@ -249,7 +249,10 @@ impl CleanerActor {
         cleanable: milena_storage::Cleanable,
         ctx: &mut Context<Self>,
     ) {
-        let Some(pool) = self.pool().filter(|_| !is_held(&candidate)) else {
+        let Some(pool) = self
+            .pool()
+            .filter(|_| !is_held(&candidate, self.parts.clock))
+        else {
             self.schedule.interrupted(&candidate.name);
             return;
         };
@@ -422,9 +425,11 @@ impl CleanerActor {
 }
 
 /// Whether the hold on deletion applies to a log. Internal topics are exempt, because they grow
-/// quickly, and their policy cannot be outdated.
-fn is_held(log: &Candidate) -> bool {
-    log.dir.device.hold().is_held() && !is_internal(&log.name.topic)
+/// quickly, and their policy cannot be outdated. Tombstones and markers expire by age in every
+/// topic.
+fn is_held(log: &Candidate, clock: Clock) -> bool {
+    let hold = log.dir.device.hold();
+    hold.confirmed_time(clock).is_none() || hold.is_held() && !is_internal(&log.name.topic)
 }
 
 /// The minimum backoff, which keeps a backoff of zero from scanning in a busy loop.

@@ -1,18 +1,36 @@
 //! Publishes the hold on deletion to the components of a node that delete by themselves.
 //!
 //! Invariants: deletion is held until the node has its first metadata image. A hold with which the
-//! node was started applies from then on, although the metadata receives it later.
+//! node was started applies from then on, although the metadata receives it later. Deletion by age
+//! also needs a wall clock that has not jumped since other brokers confirmed it.
 
 use actix::prelude::*;
 use tokio::sync::watch;
 
 use crate::control_plane::MetadataChanged;
+use crate::runtime::clock::Clock;
 use milena_metadata::deletion_hold::{HOLD, stored};
 use milena_metadata::{ConfigTables, EffectiveConfig};
 use milena_settings::key;
+use milena_wire::model::Timestamp;
+
+/// Two wall clocks agree if they differ by at most this much.
+pub const CLOCK_TOLERANCE_MS: u64 = 60_000;
+
+/// The evidence that a node's wall clock is right.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum ClockTrust {
+    /// There is no other clock.
+    #[default]
+    Always,
+    /// It is right while it keeps this [`Clock::origin`].
+    Confirmed(Timestamp),
+    None,
+}
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct State {
+    clock: ClockTrust,
     awaits_image: bool,
     /// The node was started with the hold, and has yet to store it.
     is_requested: bool,
@@ -33,8 +51,13 @@ pub struct DeletionHold(watch::Sender<State>);
 
 impl DeletionHold {
     /// Creates the hold of a node that starts with this configuration.
-    pub fn at_start(tables: &ConfigTables) -> DeletionHold {
+    pub fn at_start(tables: &ConfigTables, is_alone: bool) -> DeletionHold {
         DeletionHold(watch::Sender::new(State {
+            clock: if is_alone {
+                ClockTrust::Always
+            } else {
+                ClockTrust::None
+            },
             awaits_image: true,
             is_requested: file_value(tables),
             is_set: false,
@@ -44,6 +67,27 @@ impl DeletionHold {
 
     pub fn is_held(&self) -> bool {
         self.0.borrow().is_held()
+    }
+
+    /// Returns the wall-clock time if the node may delete by it.
+    pub fn confirmed_time(&self, clock: Clock) -> Option<Timestamp> {
+        let wall = clock.wall();
+        let is_right = match self.0.borrow().clock {
+            ClockTrust::Always => true,
+            ClockTrust::Confirmed(origin) => {
+                wall.0.abs_diff(clock.wall_from(origin).0) <= CLOCK_TOLERANCE_MS
+            }
+            ClockTrust::None => false,
+        };
+        is_right.then_some(wall)
+    }
+
+    pub fn set_clock_trust(&self, trust: ClockTrust) {
+        // No waiter depends on it.
+        self.0.send_if_modified(|state| {
+            state.clock = trust;
+            false
+        });
     }
 
     /// Whether the node started under the current hold, so that its metadata may be outdated.

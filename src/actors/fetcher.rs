@@ -8,9 +8,11 @@
 //! connection. A fetcher that panics is restarted.
 
 mod error;
+mod gaps;
 mod lags;
 mod parts;
 mod repairer;
+mod replacement;
 mod replica_fetcher;
 mod requests;
 mod tasks;
@@ -23,8 +25,8 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 use actix::prelude::*;
 
-pub use self::parts::{CatchUpParts, FetcherCount, FetcherParts};
-pub use self::repairer::{Repairer, RepairerParts};
+pub use self::parts::{CatchUpParts, FetcherCount, FetcherParts, RepairerParts};
+pub use self::repairer::Repairer;
 use self::replica_fetcher::{Address, Change, Follow, Leader, ReplicaFetcher, Stop};
 use super::partition::host::HostIndex;
 use super::partition::lookup::find;

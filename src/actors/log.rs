@@ -13,6 +13,7 @@ pub mod compaction;
 pub mod device;
 mod flush;
 mod follower;
+pub mod free_space;
 pub mod gauges;
 mod hanging_transactions;
 pub mod lifecycle;
@@ -20,6 +21,7 @@ mod markers;
 pub mod messages;
 pub mod repair;
 pub mod requests;
+pub mod retention;
 pub mod tiering;
 mod truncation;
 mod truncation_checkpoint;
@@ -35,6 +37,7 @@ use self::device::Device;
 pub(crate) use self::flush::FLUSH_SEQUENCE;
 use self::flush::FlushState;
 use self::follower::{Step, StepResult};
+use self::free_space::Writer;
 use self::gauges::PartitionGauges;
 use self::hanging_transactions::HangingTransaction;
 use self::messages::{
@@ -49,10 +52,11 @@ use crate::runtime::clock::Clock;
 use crate::runtime::disk_threads::JobFailure;
 use crate::runtime::panic_watch::PanicWatch;
 use milena_replication::{AppendRefusal, Leadership, Role, Transactions};
+use milena_storage::log_dir::PartitionDirectory;
 use milena_storage::{AppendError, Log, LogConfig, RUN_BATCHES_MAX, RUN_BYTES_MAX, StorageError};
 use milena_telemetry::record_metrics::AppendedRecords;
 use milena_telemetry::topic_metrics::TopicCount;
-use milena_wire::model::{LeaderEpoch, Timestamp};
+use milena_wire::model::{LeaderEpoch, Timestamp, TopicPartition, is_internal};
 use milena_wire::record::{BatchHeader, TimestampType};
 
 /// The current holder of the log.
@@ -188,7 +192,7 @@ impl LogActor {
             {
                 return self.lend_to_disk_thread(ctx);
             }
-            let done = step(log, &mut self.queue, &self.gauges, now);
+            let done = step(log, &mut self.queue, &self.device, &self.gauges, now);
             self.report_results(done, ctx);
         }
     }
@@ -222,7 +226,7 @@ impl LogActor {
             }
             let mut done = Vec::new();
             while !queue.is_empty() && !ends_with_truncation(&done) {
-                done.append(&mut step(&mut log, &mut queue, &gauges, now));
+                done.append(&mut step(&mut log, &mut queue, &device, &gauges, now));
             }
             (log, done, queue)
         };
@@ -441,6 +445,19 @@ pub(crate) fn publish_gauges(log: &Log, gauges: &PartitionGauges) {
     gauges.set_recovery_point(log.recovery_point());
 }
 
+fn partition_of(log: &Log) -> Option<TopicPartition> {
+    let name = log.directory().file_name()?.to_str()?;
+    Some(PartitionDirectory::parse(name)?.partition)
+}
+
+/// Returns `ordinary`, unless the log belongs to a coordinator.
+fn writer_of(log: &Log, ordinary: Writer) -> Writer {
+    match partition_of(log) {
+        Some(name) if is_internal(&name.topic) => Writer::Coordinator,
+        _ => ordinary,
+    }
+}
+
 /// Whether a batch may begin or end a transaction.
 fn touches_transactions(header: &BatchHeader) -> bool {
     header.is_transactional() || header.is_control()
@@ -450,6 +467,7 @@ fn touches_transactions(header: &BatchHeader) -> bool {
 fn step(
     log: &mut Log,
     queue: &mut VecDeque<Queued>,
+    device: &Device,
     gauges: &PartitionGauges,
     now: Timestamp,
 ) -> Vec<Done> {
@@ -491,7 +509,16 @@ fn step(
             })
             .take(RUN_BATCHES_MAX)
             .collect();
-        log.append_run_as_leader(&batches, now)
+        // One write takes at most this much.
+        let bytes_max = RUN_BYTES_MAX.max(first.append.batch.bytes.len());
+        let bytes: usize = batches.iter().map(|(batch, _)| batch.bytes.len()).sum();
+        match device
+            .space()
+            .admit(|| writer_of(log, Writer::Producer), bytes.min(bytes_max))
+        {
+            Ok(()) => log.append_run_as_leader(&batches, now),
+            Err(error) => vec![Err(error.into())],
+        }
     };
     queue
         .drain(..results.len())
@@ -625,15 +652,23 @@ impl Handler<MoveLogStart> for LogActor {
                 // As in Kafka, an offset below the current log start changes nothing.
                 log.advance_log_start_offset(before);
             }
-            let _ = reply.send(log.log_start_offset());
+            let start = log.log_start_offset();
+            let _ = reply.send((start, log.end_of_oldest(1).is_some_and(|end| end <= start)));
         };
         if flush_first {
             self.on_disk_thread(advance, ctx);
         } else {
             self.with_log(advance);
         }
-        ctx.spawn(moved.into_actor(self).map(move |moved, actor, _| {
-            if let (Ok(start), Some(caller), Some(partition)) = (moved, caller, &actor.partition) {
+        ctx.spawn(moved.into_actor(self).map(move |moved, actor, ctx| {
+            let Ok((start, has_obsolete_segment)) = moved else {
+                return;
+            };
+            // A follower has no other retention, and must not lag a check behind its leader.
+            if has_obsolete_segment && caller.is_none() || actor.device.needs_space() {
+                ctx.notify(retention::DeleteSegments(retention::Urgency::None));
+            }
+            if let (Some(caller), Some(partition)) = (caller, &actor.partition) {
                 partition.do_send(FromLog::StartMoved {
                     before,
                     start,

@@ -14,6 +14,7 @@ pub mod open_logs;
 mod ownership_check;
 mod recovery_progress;
 pub mod reporter;
+mod requested_scrub;
 pub mod scrubber;
 pub mod setup;
 pub mod stalled;
@@ -44,6 +45,7 @@ pub struct LogDir {
     pub logs: Arc<OpenLogs>,
     /// The state that one run of the broker passes to the next.
     pub startup: Startup,
+    requested_scrub: requested_scrub::RequestedScrub,
 }
 
 impl LogDir {
@@ -54,6 +56,7 @@ impl LogDir {
         LogDir {
             logs: Arc::new(logs),
             startup: Startup::new(Arc::clone(&device), last_run, topics),
+            requested_scrub: Default::default(),
             device,
         }
     }

@@ -216,6 +216,20 @@ impl PartitionActor {
         partition.is_some_and(|(_, it)| it.directory_of(self.partition.broker()).is_zero())
     }
 
+    /// Leaves the ISR because the disk is full, unless that of another member is full too. They
+    /// would pass the leadership back and forth, and fill the metadata log.
+    fn leave_isr(&mut self, ctx: &mut Context<Self>) {
+        let image = self.latest_image.load_full();
+        let is_futile = lookup::find(&image, &self.key).is_some_and(|(_, partition)| {
+            let mut directories = partition.isr.iter().map(|id| partition.directory_of(*id));
+            directories.any(|it| self.dirs.is_full_elsewhere(it))
+        });
+        if !is_futile {
+            self.partition.handle_no_space(&mut self.effects);
+            self.apply_effects(ctx);
+        }
+    }
+
     /// Applies the state machine's pending effects, wakes fetches and re-arms the timer.
     fn apply_effects(&mut self, ctx: &mut Context<Self>) {
         self.publish_bounds();
@@ -392,6 +406,7 @@ impl Handler<FromLog> for PartitionActor {
             }
             FromLog::SegmentsDeleted => {
                 self.report_log_start();
+                self.watches.wake_all(self.key);
                 self.apply_effects(ctx);
             }
             FromLog::Moved { reader, threads } => {
@@ -401,10 +416,7 @@ impl Handler<FromLog> for PartitionActor {
                 self.reader = reader;
                 self.threads = threads;
             }
-            FromLog::NoSpace => {
-                self.partition.handle_no_space(&mut self.effects);
-                self.apply_effects(ctx);
-            }
+            FromLog::NoSpace => self.leave_isr(ctx),
             FromLog::Failed => {
                 for caller in std::mem::take(&mut self.callers).into_values() {
                     if let Caller::Writer(slot, _) = caller {

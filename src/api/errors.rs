@@ -278,6 +278,12 @@ pub fn storage_code(error: &StorageError) -> ErrorCode {
 /// Maps a storage error on the read path, where corruption has its own code.
 pub fn read_storage_code(error: &StorageError) -> ErrorCode {
     match error {
+        // The index is being rebuilt from its segment, so the client should retry.
+        StorageError::Corrupt { path, .. }
+            if path.extension().is_some_and(|it| it == "txnindex") =>
+        {
+            ErrorCode::KafkaStorageError
+        }
         StorageError::Corrupt { .. } => ErrorCode::CorruptMessage,
         other => storage_code(other),
     }
@@ -355,6 +361,7 @@ pub fn read_code(failure: &ReadFailure) -> ErrorCode {
         ReadFailure::Log(ReadError::OffsetOutOfRange { .. }) => ErrorCode::OffsetOutOfRange,
         ReadFailure::Log(ReadError::Damaged(_)) => ErrorCode::CorruptMessage,
         ReadFailure::Log(ReadError::Storage(error)) => read_storage_code(error),
+        ReadFailure::Repairing(_) => ErrorCode::KafkaStorageError,
         ReadFailure::MovedToTier => ErrorCode::OffsetMovedToTieredStorage,
     }
 }

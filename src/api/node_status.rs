@@ -18,7 +18,7 @@ use milena_wire::model::ErrorCode;
 use milena_wire::model::health::StatusRequest;
 use milena_wire::protocol::RequestHead;
 
-/// The maximum size of a request, which contains at most one path.
+/// The maximum size of a request, which contains a path or the names of topics.
 const REQUEST_BYTES_MAX: usize = 32 << 10;
 
 pub(crate) fn serve(
@@ -75,11 +75,12 @@ fn admit(context: &RequestContext, body: &[u8]) -> Result<StatusRequest, Refused
         StatusRequest::Health
         | StatusRequest::Versions
         | StatusRequest::ListStrays
+        | StatusRequest::ScrubStatus
         | StatusRequest::PlanElections(_) => (
             Operation::Describe,
             "the request needs Describe on the cluster",
         ),
-        StatusRequest::RemoveStray(_) => {
+        StatusRequest::RemoveStray(_) | StatusRequest::StartScrub(_) => {
             (Operation::Alter, "the request needs Alter on the cluster")
         }
     };

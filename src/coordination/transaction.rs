@@ -121,15 +121,23 @@ impl Transaction {
         decision
     }
 
-    /// Returns the state to append if the open transaction has timed out. It aborts the transaction
+    /// Returns the time until the open transaction has exceeded its timeout, if it has one. A start
+    /// in the future counts as `now`.
+    pub fn time_left(&self, now: Timestamp) -> Option<Duration> {
+        let known = self.value()?;
+        let age = now.0.saturating_sub(known.started.0).max(0);
+        let left = (i64::from(known.timeout_ms) + 1).saturating_sub(age);
+        let can_time_out =
+            known.state == TransactionState::Ongoing && known.timeout_ms != messages::NO_TIMEOUT;
+        can_time_out.then(|| Duration::from_millis(left.max(0).unsigned_abs()))
+    }
+
+    /// Returns the state to append once [`Self::time_left`] has passed. It aborts the transaction
     /// and bumps the producer epoch.
     pub fn time_out(&self, now: Timestamp) -> Option<TransactionValue> {
-        let known = self.value()?;
-        let due = known.started.0.saturating_add(known.timeout_ms.into());
-        let timed_out = known.state == TransactionState::Ongoing
-            && due < now.0
-            && known.timeout_ms != messages::NO_TIMEOUT;
-        timed_out.then(|| end_txn::abort(known, now))
+        self.time_left(now)
+            .and(self.value())
+            .map(|known| end_txn::abort(known, now))
     }
 
     /// Returns the markers to write while the transaction is in a prepare state.

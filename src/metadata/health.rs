@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub use self::nodes::own_problems;
 use self::partitions::PartitionCounts;
 pub use self::status::{
-    BrokerStatus, DirectoryState, DirectoryStatus, QuorumFacts, ReplicaStatus, Staleness,
+    BrokerStatus, DirectoryState, DirectoryStatus, Forecast, QuorumFacts, ReplicaStatus, Staleness,
     VoterFacts,
 };
 use super::config_layers::ConfigTables;

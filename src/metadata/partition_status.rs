@@ -58,7 +58,9 @@ impl Fault {
                 "check whether the process or the disk of {brokers} hangs; the controller fences a broker when its heartbeats stop"
             ),
             Fault::OfflineDirectory => {
-                format!("repair the offline log directory of {brokers}; the broker's log names it")
+                format!(
+                    "repair the offline log directory of {brokers}, which the broker's log names; a replica that is only damaged returns by itself"
+                )
             }
             Fault::Full => format!(
                 "free space on the disk of {brokers}, or enlarge it; writes resume automatically"

@@ -371,16 +371,16 @@ impl Handler<RemoteControllerRequest> for ControllerActor {
 /// Whether a request grows the metadata, and is therefore rejected on a full disk. Other requests
 /// are small, and some of them free space.
 fn grows_metadata(request: &Request) -> bool {
-    if let Request::AlterConfigs { resources, .. } = request
-        && let [(resource, operations)] = &resources[..]
-    {
-        return !milena_metadata::deletion_hold::is_change(resource, operations);
+    if let Request::AlterConfigs { resources, .. } = request {
+        return !resources.iter().all(|(resource, operations)| {
+            milena_metadata::deletion_hold::is_change(resource, operations)
+                || operations.iter().all(|it| it.key.contains("retention."))
+        });
     }
     matches!(
         request,
         Request::CreateTopics { .. }
             | Request::CreatePartitions { .. }
-            | Request::AlterConfigs { .. }
             | Request::UpdateFeatures { .. }
     )
 }

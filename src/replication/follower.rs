@@ -54,6 +54,8 @@ pub enum Truncation {
     To(Offset),
     /// Removes everything and restarts the log at this offset, which is the leader's log start.
     RestartAt(Offset),
+    /// Sets a damaged log aside, so that all of it is copied again.
+    Replace,
 }
 
 impl Truncation {

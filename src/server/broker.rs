@@ -82,6 +82,7 @@ mod listeners;
 mod load_reports;
 mod memory_pools;
 mod metadata_listeners;
+mod metadata_log;
 #[doc(hidden)]
 pub mod object_store;
 mod quorum;
@@ -278,7 +279,7 @@ impl Broker {
             &config,
             &environment,
             &world,
-            cluster,
+            (cluster, &disks),
             metadata.clone(),
             fatal_tx,
             fatal_panic,

@@ -6,9 +6,12 @@
 //! and reads shared gauges; it sends no messages to partitions or groups.
 
 mod burrow;
+mod clock_watch;
 mod cluster_families;
+mod disk_trend;
 mod disk_watchdog;
 mod end_offsets;
+mod full_disks;
 mod health;
 mod health_routes;
 mod kafka_families;
@@ -48,6 +51,7 @@ use self::reports::status;
 pub(crate) use self::reports::{ClusterReports, Query, Report, Reporter};
 use self::routes::BrokerSite;
 use milena_actors::control_plane::ControllerRequest;
+use milena_actors::deletion_hold::DeletionHold;
 use milena_actors::groups::router::GroupRouter;
 use milena_actors::log_dir::assignment::LogDirs;
 use milena_actors::log_dir::stalled::StalledDirectories;
@@ -95,10 +99,24 @@ pub(crate) struct BrokerView {
     pub(crate) token_keys: OnceLock<BTreeMap<String, Arc<TokenKeys>>>,
     /// The last status of each directory, which stands in while its disk is slow to respond.
     pub(crate) directories: Mutex<Vec<DirectoryStatus>>,
+    pub(crate) disk_trends: Arc<disk_trend::DiskTrends>,
+    pub(crate) hold: DeletionHold,
     pub(crate) peers: Peers,
     pub(crate) registry: Option<Arc<RegistryLink>>,
     /// The runtime statistics of each data thread, once it runs.
     pub(crate) data_threads: Vec<Arc<OnceLock<RuntimeMetrics>>>,
+}
+
+impl BrokerView {
+    /// Returns the other brokers that are not fenced.
+    fn other_brokers(&self) -> Vec<BrokerId> {
+        let image = self.image.load();
+        image
+            .alive_brokers()
+            .map(|it| it.id)
+            .filter(|id| *id != self.broker)
+            .collect()
+    }
 }
 
 /// The HTTP endpoint and the lag monitor of one node.
@@ -173,6 +191,8 @@ impl Monitoring {
     ) {
         let view = Arc::new(view);
         self.reporter.view.store(Some(Arc::clone(&view)));
+        let clocks = clock_watch::run(self.reporter.clone(), Arc::clone(&view));
+        let disks = full_disks::run(self.reporter.clone(), Arc::clone(&view));
         let parts = LagParts {
             groups,
             clock,
@@ -196,7 +216,7 @@ impl Monitoring {
             }
         };
         self.watch_task = Some(spawn_until(&self.shutdown, async {
-            tokio::join!(measure, collect);
+            tokio::join!(measure, collect, clocks, disks);
         }));
     }
 

@@ -9,8 +9,8 @@ use std::fmt::Display;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::StorageError;
 use super::disk::Disk;
+use super::{StorageError, checked_file};
 use milena_wire::model::{Offset, TopicPartition};
 
 /// File name of the checkpoint of recovery points, the offsets below which logs are flushed.
@@ -96,7 +96,7 @@ pub fn offsets_to_text(offsets: &BTreeMap<TopicPartition, Offset>) -> String {
     format_by_partition(offsets)
 }
 
-fn format_by_partition(values: &BTreeMap<TopicPartition, impl Display>) -> String {
+pub(super) fn format_by_partition(values: &BTreeMap<TopicPartition, impl Display>) -> String {
     write_lines(
         values
             .iter()
@@ -113,7 +113,7 @@ fn parse_offset(text: &str) -> Option<Offset> {
     text.parse().ok().map(Offset)
 }
 
-fn parse_by_partition<T>(
+pub(super) fn parse_by_partition<T>(
     text: &str,
     parse_value: fn(&str) -> Option<T>,
 ) -> Result<BTreeMap<TopicPartition, T>, InvalidCheckpoint> {
@@ -142,18 +142,8 @@ pub fn read_offsets(
     disk: &dyn Disk,
     path: &Path,
 ) -> Result<BTreeMap<TopicPartition, Offset>, StorageError> {
-    read_by_partition(disk, path, parse_offset)
-}
-
-/// Reads a file that has the format of an offset checkpoint, with values of any type.
-pub(super) fn read_by_partition<T>(
-    disk: &dyn Disk,
-    path: &Path,
-    parse_value: fn(&str) -> Option<T>,
-) -> Result<BTreeMap<TopicPartition, T>, StorageError> {
     let text = read_text(disk, path, LENGTH_MAX)?.unwrap_or_default();
-    parse_by_partition(&text, parse_value)
-        .map_err(|error| StorageError::corrupt(path, error.to_string()))
+    parse_offsets(&text).map_err(|error| StorageError::corrupt(path, error.to_string()))
 }
 
 /// Replaces an offset checkpoint atomically.
@@ -162,16 +152,7 @@ pub fn write_offsets(
     path: &Path,
     offsets: &BTreeMap<TopicPartition, Offset>,
 ) -> Result<(), StorageError> {
-    write_by_partition(disk, path, offsets)
-}
-
-/// Atomically replaces a file that has the format of an offset checkpoint.
-pub(super) fn write_by_partition(
-    disk: &dyn Disk,
-    path: &Path,
-    values: &BTreeMap<TopicPartition, impl Display>,
-) -> Result<(), StorageError> {
-    disk.write_file_atomically(path, format_by_partition(values).as_bytes())
+    disk.write_file_atomically(path, offsets_to_text(offsets).as_bytes())
 }
 
 /// Reads a small text file. Returns `None` if the file does not exist.
@@ -180,15 +161,7 @@ pub(super) fn read_text(
     path: &Path,
     length_max: usize,
 ) -> Result<Option<String>, StorageError> {
-    let bytes = match disk.read_file(path, length_max) {
-        Ok(bytes) => bytes,
-        Err(error) if error.is_not_found() => return Ok(None),
-        Err(error) => return Err(error),
-    };
-    match String::from_utf8(bytes) {
-        Ok(text) => Ok(Some(text)),
-        Err(_) => Err(StorageError::corrupt(path, "it is not UTF-8 text")),
-    }
+    checked_file::to_text(path, checked_file::read(disk, path, length_max)?)
 }
 
 #[cfg(test)]

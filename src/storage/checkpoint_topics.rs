@@ -9,14 +9,12 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use super::StorageError;
-use super::checkpoint::{read_by_partition, write_by_partition};
+use super::checkpoint::{format_by_partition, parse_by_partition};
 use super::disk::Disk;
+use crate::own_file::OwnFile;
 use milena_wire::model::{TopicId, TopicPartition};
 
-/// The name of the file. Its format is that of an offset checkpoint, with ids as the values.
-pub const CHECKPOINT_TOPICS_FILE: &str = "milena-checkpoint-topics";
-
-/// The topic id of each partition in the checkpoints.
+/// The topic id of each partition in the checkpoints. The file has the format of those.
 pub type CheckpointTopics = BTreeMap<TopicPartition, TopicId>;
 
 /// Reads the file in a log directory. A missing file has no entries.
@@ -24,8 +22,10 @@ pub type CheckpointTopics = BTreeMap<TopicPartition, TopicId>;
 /// # Errors
 /// Fails if the file cannot be read or parsed.
 pub fn read(disk: &dyn Disk, directory: &Path) -> Result<CheckpointTopics, StorageError> {
-    let path = directory.join(CHECKPOINT_TOPICS_FILE);
-    read_by_partition(disk, &path, |text| text.parse().ok())
+    let parse = |text: &str| parse_by_partition(text, |id| id.parse().ok());
+    Ok(OwnFile::CheckpointTopics
+        .parse(disk, directory, parse)?
+        .unwrap_or_default())
 }
 
 /// Replaces the file in a log directory atomically.
@@ -37,5 +37,5 @@ pub fn write(
     directory: &Path,
     topics: &CheckpointTopics,
 ) -> Result<(), StorageError> {
-    write_by_partition(disk, &directory.join(CHECKPOINT_TOPICS_FILE), topics)
+    OwnFile::CheckpointTopics.write(disk, directory, format_by_partition(topics).as_bytes())
 }

@@ -12,6 +12,8 @@ use super::checkpoint::{
     read_offsets, write_offsets,
 };
 use super::disk::Disk;
+use super::leader_epochs::LeaderEpochs;
+use super::log_dir::{self, DirectoryRole};
 use milena_wire::model::{Offset, TopicPartition};
 
 /// The contents of a log directory's offset checkpoints.
@@ -30,9 +32,8 @@ pub struct Checkpoints {
 impl Checkpoints {
     /// Reads the checkpoints in `directory`.
     ///
-    /// A corrupt log start checkpoint is an error, because ignoring it would expose deleted records
-    /// again. Any other corrupt checkpoint only costs time: it is passed to `report` and treated as
-    /// empty.
+    /// A corrupt checkpoint is passed to `report`. The log start offsets are then taken from the
+    /// leader epochs of the partitions, and any other checkpoint is treated as empty.
     pub fn read(
         disk: &dyn Disk,
         directory: &Path,
@@ -41,15 +42,18 @@ impl Checkpoints {
         let mut tolerant = |name: &str| match read_offsets(disk, &directory.join(name)) {
             Err(error @ StorageError::Corrupt { .. }) => {
                 report(error);
-                Ok(BTreeMap::new())
+                Ok(None)
             }
-            read => read,
+            read => read.map(Some),
         };
         Ok(Checkpoints {
-            recovery_points: tolerant(RECOVERY_POINT_CHECKPOINT)?,
-            high_watermarks: tolerant(HIGH_WATERMARK_CHECKPOINT)?,
-            cleaned: tolerant(CLEANER_CHECKPOINT)?,
-            log_starts: read_offsets(disk, &directory.join(LOG_START_CHECKPOINT))?,
+            recovery_points: tolerant(RECOVERY_POINT_CHECKPOINT)?.unwrap_or_default(),
+            high_watermarks: tolerant(HIGH_WATERMARK_CHECKPOINT)?.unwrap_or_default(),
+            cleaned: tolerant(CLEANER_CHECKPOINT)?.unwrap_or_default(),
+            log_starts: match tolerant(LOG_START_CHECKPOINT)? {
+                Some(starts) => starts,
+                None => starts_of_epochs(disk, directory)?,
+            },
         })
     }
 
@@ -92,6 +96,24 @@ impl Checkpoints {
         }
         Ok(())
     }
+}
+
+/// Returns the offset at which each partition's first leader epoch starts. It follows the log start
+/// offset with the next append, flush or clean shutdown.
+fn starts_of_epochs(
+    disk: &dyn Disk,
+    directory: &Path,
+) -> Result<BTreeMap<TopicPartition, Offset>, StorageError> {
+    let mut starts = BTreeMap::new();
+    for (name, found) in log_dir::list(disk, directory)?.partitions {
+        if found.role == DirectoryRole::Current
+            && let Ok(Some(epochs)) = LeaderEpochs::read_if_there(disk, &directory.join(name))
+            && let Some(first) = epochs.earliest()
+        {
+            starts.insert(found.partition, first.start_offset);
+        }
+    }
+    Ok(starts)
 }
 
 #[cfg(test)]

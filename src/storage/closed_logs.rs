@@ -15,11 +15,12 @@ use serde::{Deserialize, Serialize};
 use super::StorageError;
 use super::disk::Disk;
 use super::recovery::ClosedLog;
+use crate::own_file::OwnFile;
 use milena_wire::codec::{self, digest};
 use milena_wire::model::TopicPartition;
 
 /// The name of the file inside a log directory.
-pub const CLOSED_LOGS_FILE: &str = "milena-closed-logs";
+pub const CLOSED_LOGS_FILE: &str = OwnFile::ClosedLogs.name();
 
 /// Increment when [`ClosedLog`] or its envelope changes. Files of other versions are ignored.
 const VERSION: u32 = 1;
@@ -66,7 +67,7 @@ pub fn write_closed_logs(
     };
     let bytes =
         codec::encode(&content).map_err(|error| StorageError::corrupt(&path, error.to_string()))?;
-    disk.write_file_atomically(&path, &bytes)?;
+    OwnFile::ClosedLogs.write(disk, directory, &bytes)?;
     Ok(digest(&bytes))
 }
 
@@ -84,7 +85,9 @@ pub fn read_closed_logs(disk: &dyn Disk, directory: &Path, expected: u64) -> Clo
 
 fn read(disk: &dyn Disk, directory: &Path, expected: u64) -> Result<ClosedLogs, StorageError> {
     let path = directory.join(CLOSED_LOGS_FILE);
-    let bytes = disk.read_file(&path, codec::VALUE_LENGTH_MAX)?;
+    let bytes = OwnFile::ClosedLogs
+        .read(disk, directory)?
+        .unwrap_or_default();
     if digest(&bytes) != expected {
         let detail = "its checksum does not match the clean shutdown marker";
         return Err(StorageError::corrupt(&path, detail));

@@ -31,6 +31,7 @@ pub use mounted::MountedDisk;
 pub use system::SystemDisk;
 
 use super::StorageError;
+use milena_wire::codec::digest;
 use milena_wire::model::Timestamp;
 
 /// How a file is opened.
@@ -66,6 +67,28 @@ pub(crate) fn copy_tail(
         target.write_at(&[IoSlice::new(&buffer[..length])], copied)?;
         copied += length as u64;
     }
+}
+
+/// Reads an open file like [`Disk::read_file`].
+pub(crate) fn read_whole(file: &dyn DiskFile, length_max: usize) -> Result<Vec<u8>, StorageError> {
+    let length = usize::try_from(file.length()?).unwrap_or(usize::MAX);
+    if length > length_max {
+        return Err(StorageError::corrupt(
+            file.path(),
+            format!("its size of {length} bytes exceeds the limit of {length_max}"),
+        ));
+    }
+    let mut bytes = vec![0; length];
+    let read = file.read_at(&mut bytes, 0)?;
+    bytes.truncate(read);
+    Ok(bytes)
+}
+
+/// Writes the content of an empty file, with the checksum that `checked_file` verifies.
+pub(crate) fn write_whole(file: &dyn DiskFile, bytes: &[u8]) -> Result<(), StorageError> {
+    file.write_at(&[IoSlice::new(bytes)], 0)?;
+    file.set_checksum(digest(bytes));
+    Ok(())
 }
 
 /// An entry of a directory listing.
@@ -191,24 +214,19 @@ pub trait Disk: Send + Sync + fmt::Debug {
     /// Returns the free and total space of the file system that contains `path`.
     fn space(&self, path: &Path) -> Result<Space, StorageError>;
 
+    /// Returns the free and total number of inodes, if the file system limits them.
+    #[doc(hidden)]
+    fn inodes(&self, _path: &Path) -> Option<Space> {
+        None
+    }
+
     /// Locks a file exclusively, creating it if necessary. The lock is held until the returned
     /// handle is dropped. Returns `None` if another process holds it.
     fn lock(&self, path: &Path) -> Result<Option<Arc<dyn DiskFile>>, StorageError>;
 
     /// Reads a whole file. A file longer than `length_max` bytes is reported as corrupt.
     fn read_file(&self, path: &Path, length_max: usize) -> Result<Vec<u8>, StorageError> {
-        let file = self.open(path, OpenMode::Read)?;
-        let length = usize::try_from(file.length()?).unwrap_or(usize::MAX);
-        if length > length_max {
-            return Err(StorageError::corrupt(
-                path,
-                format!("its size of {length} bytes exceeds the limit of {length_max}"),
-            ));
-        }
-        let mut bytes = vec![0; length];
-        let read = file.read_at(&mut bytes, 0)?;
-        bytes.truncate(read);
-        Ok(bytes)
+        read_whole(&*self.open(path, OpenMode::Read)?, length_max)
     }
 
     /// Replaces a small file atomically: writes and flushes a temporary file, renames it, and
@@ -218,7 +236,7 @@ pub trait Disk: Send + Sync + fmt::Debug {
         temporary.push(".tmp");
         let temporary = Path::new(&temporary);
         let file = self.open(temporary, OpenMode::Truncate)?;
-        file.write_at(&[IoSlice::new(bytes)], 0)?;
+        write_whole(&*file, bytes)?;
         file.sync_data()?;
         drop(file);
         self.rename(temporary, path)?;
@@ -294,6 +312,16 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
     fn share_at(&self, _position: u64, _length: usize) -> Option<Bytes> {
         None
     }
+
+    /// Returns the value of [`Self::set_checksum`], if the file system has kept one.
+    #[doc(hidden)]
+    fn checksum(&self) -> Option<u64> {
+        None
+    }
+
+    /// Attaches a checksum to the file, outside its content, if the file system can.
+    #[doc(hidden)]
+    fn set_checksum(&self, _checksum: u64) {}
 
     /// Returns the device and inode numbers that the file had at the first call, if it has any.
     #[doc(hidden)]

@@ -66,7 +66,11 @@ impl LeaderEpochs {
 
     /// Records the leader epoch of a batch if it is newer than the latest known epoch.
     pub(crate) fn note_batch(&mut self, epoch: LeaderEpoch, base_offset: Offset) {
-        if self.latest().is_none_or(|latest| epoch > latest.epoch) {
+        // Only damage gives a deleted batch a higher epoch than those of the retained ones.
+        let is_deleted = self
+            .earliest()
+            .is_some_and(|it| base_offset < it.start_offset);
+        if !is_deleted && self.latest().is_none_or(|latest| epoch > latest.epoch) {
             self.assign(epoch, base_offset);
         }
     }

@@ -6,6 +6,7 @@
 
 #![warn(missing_docs)]
 
+mod checked_file;
 pub mod checkpoint;
 #[doc(hidden)]
 pub mod checkpoint_topics;
@@ -20,6 +21,8 @@ mod log;
 mod log_config;
 pub mod log_dir;
 mod offset_index;
+#[doc(hidden)]
+pub mod own_file;
 pub mod partition_metadata;
 pub mod producer_state;
 pub mod quorum_log;
@@ -27,6 +30,8 @@ pub mod quorum_log;
 pub mod rate_limiter;
 mod read_plan;
 mod recovery;
+#[doc(hidden)]
+pub mod reserve;
 pub mod scrub;
 mod segment;
 mod segment_times;
@@ -46,14 +51,14 @@ pub use log::{
     Verdict,
 };
 #[doc(hidden)]
-pub use log::{Backlog, CacheTrim, DeferredRead, SegmentExport, SegmentSummary};
+pub use log::{Backlog, CacheTrim, DeferredRead, Expiry, SegmentExport, SegmentSummary};
 pub use log_config::LogConfig;
 #[doc(hidden)]
 pub use producer_state::ProducerMemory;
 pub use read_plan::ReadPlan;
-#[doc(hidden)]
-pub use recovery::RecoveryOptions;
 pub use recovery::{ClosedLog, Progress, RecoveryInput, RecoveryReport};
+#[doc(hidden)]
+pub use recovery::{DamagedTail, RecoveryOptions};
 pub use scrub::damage::Damage;
 pub use segment::open_files::OpenFiles;
 

@@ -20,8 +20,10 @@ mod cleanable;
 mod cleaning;
 mod damaged_ranges;
 mod deferred_read;
+mod first_batch;
 mod flush;
 mod flush_job;
+mod index_check;
 mod index_rebuild;
 mod inspection;
 mod log_copy;
@@ -37,8 +39,10 @@ mod shared;
 mod tests;
 mod tiering;
 mod timestamps;
+mod trimming;
 mod truncate;
 mod unlink_check;
+mod verification;
 mod view;
 
 use std::path::{Path, PathBuf};
@@ -55,7 +59,7 @@ pub use flush_job::{FlushJob, Flushed};
 pub use inspection::{Inspection, Verdict};
 pub use log_copy::{Chunk, CopyError, CopySettings};
 pub use reader::{LogReader, ReadError};
-pub use retention::{DeletedFiles, DeletionReason};
+pub use retention::{DeletedFiles, DeletionReason, Expiry};
 pub use segment_swap::Replacement;
 pub use shared::{DamageWatch, Suspect};
 pub use tiering::{Backlog, SegmentExport, SegmentSummary};
@@ -153,6 +157,7 @@ pub struct Log {
     untouched_since: Option<Option<Timestamp>>,
     /// Whether the warning about future timestamps delaying retention has been logged.
     warned_future_timestamp: bool,
+    is_deletion_blocked: bool,
 }
 
 impl Log {
@@ -167,11 +172,14 @@ impl Log {
         input: &RecoveryInput,
         now: Timestamp,
     ) -> Result<(Log, RecoveryReport), StorageError> {
-        let context = RecoveryContext::of(&disk, &directory, &config);
-        let recovered = recovery::recover(&context, input, now)?;
-        let report = recovered.report.clone();
-        let log = Log::of(recovered, disk, directory, config, input, now);
-        Ok((log, report))
+        Log::open_with(
+            disk,
+            directory,
+            config,
+            input,
+            now,
+            RecoveryOptions::default(),
+        )
     }
 
     /// Like [`Self::open`], but reports progress. `closed` is the log's clean shutdown summary, if
@@ -191,7 +199,7 @@ impl Log {
         let options = RecoveryOptions {
             progress,
             closed,
-            producer_memory: None,
+            ..RecoveryOptions::default()
         };
         Log::open_with(disk, directory, config, input, now, options)
     }
@@ -213,6 +221,7 @@ impl Log {
         let recovered = recovery::recover(&context, input, now)?;
         let report = recovered.report.clone();
         let log = Log::of(recovered, disk, directory, config, input, now);
+        log.verify_recovered_transaction_indexes(options.closed)?;
         Ok((log, report))
     }
 
@@ -237,6 +246,8 @@ impl Log {
         let mut tail = Tail::default();
         tail.restart(active.as_ref().map_or(0, |active| active.size));
         let dirty_from = first_unflushed_segment(&recovered.segments, recovered.recovery_point);
+        let mut damages = Damages::recovered(&recovered.report);
+        damages.note_replay(&recovered.report, dirty_from..recovered.log_end_offset);
         let view = View {
             log_start_offset: recovered.log_start_offset,
             log_end_offset: recovered.log_end_offset,
@@ -244,7 +255,7 @@ impl Log {
             replacements: 0,
             tail,
             epochs: recovered.epochs,
-            damages: Damages::recovered(&recovered.report),
+            damages,
             inspection_generation: 0,
             cache_window: Default::default(),
         };
@@ -279,6 +290,7 @@ impl Log {
             flush_jobs: 0,
             untouched_since: None,
             warned_future_timestamp: false,
+            is_deletion_blocked: false,
         }
     }
 
@@ -434,7 +446,7 @@ impl Log {
         let temporary = PathBuf::from(temporary);
         let disk = &self.shared.disk;
         let file = disk.open(&temporary, super::disk::OpenMode::Truncate)?;
-        file.write_at(&[std::io::IoSlice::new(bytes)], 0)?;
+        super::disk::write_whole(&*file, bytes)?;
         disk.rename(&temporary, path)?;
         self.note_unflushed(path);
         self.directory_dirty = true;

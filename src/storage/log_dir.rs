@@ -15,13 +15,13 @@ mod tests;
 #[doc(hidden)]
 pub mod truncated;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 #[doc(hidden)]
 pub use boot_id::{epoch_of_this_boot, forget_boot, note_boot};
 #[doc(hidden)]
-pub use known_dirs::{KNOWN_DIRECTORIES_FILE, KnownDirectories};
+pub use known_dirs::KnownDirectories;
 pub use meta_properties::{InvalidMetaProperties, META_PROPERTIES, MetaProperties};
 pub use names::{
     DirectoryRole, PartitionDirectory, current_directory_name, suffixed_directory_name,
@@ -33,12 +33,10 @@ use serde::{Deserialize, Serialize};
 use super::StorageError;
 use super::checkpoint::{
     CLEANER_CHECKPOINT, HIGH_WATERMARK_CHECKPOINT, LOG_START_CHECKPOINT, RECOVERY_POINT_CHECKPOINT,
-    read_text,
 };
-use super::checkpoint_topics::CHECKPOINT_TOPICS_FILE;
-use super::closed_logs::CLOSED_LOGS_FILE;
 use super::disk::{Disk, DiskFile};
-use super::scrub::{DAMAGED_RANGES_FILE, SCRUB_PROGRESS_FILE};
+use super::own_file::OwnFile;
+use super::{checked_file, reserve};
 use milena_wire::model::{TopicPartition, Uuid};
 
 /// The file that a broker keeps locked while it uses the directory.
@@ -51,12 +49,6 @@ pub const QUORUM_DIRECTORY: &str = "quorum";
 /// The users that `storage format` stores in the metadata directory for the first startup.
 #[doc(hidden)]
 pub const FIRST_USERS_FILE: &str = "first-users.json";
-/// The file in the metadata directory that names the object store which this node has used.
-#[doc(hidden)]
-pub const USED_STORE_FILE: &str = "milena-tier-store";
-/// The file in the metadata directory with the leader epochs at the node's upgrade.
-#[doc(hidden)]
-pub const UPGRADE_EPOCHS_FILE: &str = "milena-upgrade-epochs";
 
 /// The name under which the tiered storage cache creates a file and immediately unlinks it.
 #[doc(hidden)]
@@ -72,31 +64,26 @@ const OWN_DIRECTORIES: [&str; 4] = [
     truncated::TRUNCATED_DIRECTORY,
     "lost+found",
 ];
-/// The files that Milena or Kafka keep in a log directory.
-const OWN_FILES: [&str; 18] = [
+/// The files of a log directory besides those of [`OwnFile`] and of its reserve.
+const OTHER_FILES: [&str; 10] = [
     FIRST_USERS_FILE,
-    USED_STORE_FILE,
-    UPGRADE_EPOCHS_FILE,
     TIER_CACHE_FILE,
     META_PROPERTIES,
-    boot_id::BOOT_ID_FILE,
-    KNOWN_DIRECTORIES_FILE,
     LOCK_FILE,
     CLEAN_SHUTDOWN_FILE,
-    CLOSED_LOGS_FILE,
-    DAMAGED_RANGES_FILE,
-    SCRUB_PROGRESS_FILE,
     RECOVERY_POINT_CHECKPOINT,
     HIGH_WATERMARK_CHECKPOINT,
     LOG_START_CHECKPOINT,
     CLEANER_CHECKPOINT,
-    CHECKPOINT_TOPICS_FILE,
     "bootstrap.checkpoint",
 ];
 
-/// Returns whether `name` is in [`OWN_FILES`], or is a leftover temporary file of one.
+/// Returns whether Milena or Kafka has written the file `name`, possibly as a temporary one.
 pub(super) fn is_own_file(name: &str) -> bool {
-    OWN_FILES.contains(&name.strip_suffix(".tmp").unwrap_or(name))
+    let name = name.strip_suffix(".tmp").unwrap_or(name);
+    OTHER_FILES.contains(&name)
+        || OwnFile::ALL.iter().any(|file| file.name() == name)
+        || name.starts_with(reserve::FILE_PREFIX)
 }
 
 /// Maximum size of the small files read here, which have a few hundred bytes.
@@ -148,12 +135,23 @@ pub fn read_meta_properties(
 }
 
 fn read_meta_text(disk: &dyn Disk, directory: &Path) -> Result<Option<String>, StorageError> {
-    read_text(disk, &directory.join(META_PROPERTIES), LENGTH_MAX)
+    let path = directory.join(META_PROPERTIES);
+    checked_file::to_text(&path, checked_file::read_editable(disk, &path, LENGTH_MAX)?)
+}
+
+/// Corrects a flipped bit in the files that identify a locked directory, before a second one makes
+/// that impossible.
+#[doc(hidden)]
+pub fn restore_identity(disk: &dyn Disk, directory: &Path) -> Result<(), StorageError> {
+    checked_file::restore_bit(disk, &directory.join(META_PROPERTIES))?;
+    checked_file::restore_bit(disk, &OwnFile::LogDirs.path(directory))
 }
 
 fn parse_meta_properties(directory: &Path, text: &str) -> Result<MetaProperties, StorageError> {
-    MetaProperties::parse(text)
-        .map_err(|error| StorageError::corrupt(&directory.join(META_PROPERTIES), error.to_string()))
+    MetaProperties::parse(text).map_err(|error| {
+        let detail = format!("{error}; restore it from a backup, or treat the disk as lost");
+        StorageError::corrupt(&directory.join(META_PROPERTIES), detail)
+    })
 }
 
 /// Writes `meta.properties`. Also flushes the parent directories, so that a newly created directory
@@ -261,4 +259,40 @@ pub fn rename_partition(
     let new_name = suffixed_directory_name(partition, role, unique);
     disk.rename(&directory.join(name), &directory.join(&new_name))?;
     Ok(new_name)
+}
+
+/// Renames a partition directory for deletion, and returns the path that the caller must remove.
+///
+/// If there is no space for the longer name, the directory is removed at once. Its segments go
+/// first, from the newest, so that a crash leaves a shorter log with its topic id.
+#[doc(hidden)]
+pub fn retire_partition(
+    disk: &dyn Disk,
+    directory: &Path,
+    partition: &TopicPartition,
+    unique: Uuid,
+) -> Result<Option<PathBuf>, StorageError> {
+    let name = current_directory_name(partition);
+    match rename_partition(
+        disk,
+        directory,
+        &name,
+        partition,
+        DirectoryRole::Deleted,
+        unique,
+    ) {
+        Err(error) if error.is_out_of_space() => {}
+        renamed => return Ok(Some(directory.join(renamed?))),
+    }
+    let path = directory.join(name);
+    for file in disk
+        .list(&path)?
+        .iter()
+        .rev()
+        .filter(|it| it.name.ends_with(".log"))
+    {
+        disk.remove_file(&path.join(&file.name))?;
+        disk.sync_dir(&path)?;
+    }
+    disk.remove_dir_all(&path).map(|()| None)
 }

@@ -16,13 +16,14 @@
 pub mod crashing_disk;
 mod frame;
 mod recovery;
-mod reserve;
 mod segment;
 mod state_files;
 #[cfg(test)]
 mod tests;
 mod verify;
 
+#[doc(hidden)]
+pub use verify::find_damage;
 pub use verify::{FrameFault, verify_file};
 
 use std::io::IoSlice;
@@ -35,8 +36,19 @@ use segment::{FrameLocation, Segment, Segments};
 
 use super::StorageError;
 use super::disk::{Disk, OpenMode};
+use super::reserve::Reserve;
 #[doc(inline)]
 pub use milena_wire::codec;
+
+/// Delays a write for which the disk and the reserve have no space.
+#[doc(hidden)]
+pub trait SpaceWait: Send + Sync + std::fmt::Debug {
+    /// Blocks for a while, and returns whether to try again.
+    fn wait(&mut self, error: &StorageError) -> bool;
+
+    /// Notes that no write waits any more.
+    fn end(&mut self);
+}
 
 /// The quorum's log, open for writing.
 #[derive(Debug)]
@@ -51,6 +63,7 @@ pub struct QuorumLog {
     poisoned: bool,
     /// Whether the disk is too full to restore the reserve.
     is_short: Arc<AtomicBool>,
+    space_wait: Option<Box<dyn SpaceWait>>,
 }
 
 impl QuorumLog {
@@ -94,6 +107,7 @@ impl QuorumLog {
             snapshot,
             poisoned: false,
             is_short: Arc::default(),
+            space_wait: None,
         };
         log.remove_purged_files()?;
         log.keep_space_back();
@@ -102,8 +116,18 @@ impl QuorumLog {
 
     /// Refills the reserve as far as free space allows.
     pub fn keep_space_back(&self) {
-        let is_short = reserve::take(&*self.disk, &self.directory);
+        let error = Reserve::of_quorum(&self.directory).fill(&*self.disk).err();
+        if let Some(error) = error.as_ref().filter(|it| !it.is_passing()) {
+            log::warn!("cannot reserve disk space for the metadata log: {error}");
+        }
+        let is_short = error.is_some_and(|it| it.is_out_of_space());
         self.is_short.store(is_short, Ordering::Release);
+    }
+
+    /// Makes writes wait for space when the reserve is used up, instead of failing.
+    #[doc(hidden)]
+    pub fn wait_for_space(&mut self, wait: Box<dyn SpaceWait>) {
+        self.space_wait = Some(wait);
     }
 
     /// Returns a shared flag that is set while the disk is full and writes use the reserve. The
@@ -224,22 +248,32 @@ impl QuorumLog {
         self.poison_on_error(found)
     }
 
-    /// Runs `write`. If the disk is full, releases the reserve and retries once.
-    fn with_reserve<T>(
+    /// Runs a write that cannot be postponed. While the disk is full, it is retried with more and
+    /// more of the reserve.
+    #[doc(hidden)]
+    pub fn with_reserve<T>(
         &mut self,
         mut write: impl FnMut(&mut QuorumLog) -> Result<T, StorageError>,
     ) -> Result<T, StorageError> {
-        match write(self) {
-            Err(error)
-                if error.is_out_of_space() && reserve::release(&*self.disk, &self.directory) =>
-            {
+        let mut written = write(self);
+        while let Some(error) = written.as_ref().err().filter(|it| it.is_out_of_space()) {
+            if !self.is_short.swap(true, Ordering::AcqRel) {
                 log::warn!("{error}; using the space reserved for the metadata log");
-                let written = write(self);
-                self.keep_space_back();
-                written
             }
-            written => written,
+            if !Reserve::of_quorum(&self.directory).release_some(&*self.disk)
+                && !self.space_wait.as_mut().is_some_and(|it| it.wait(error))
+            {
+                break;
+            }
+            written = write(self);
         }
+        if let Some(wait) = &mut self.space_wait {
+            wait.end();
+        }
+        if self.is_short.load(Ordering::Acquire) {
+            self.keep_space_back();
+        }
+        written
     }
 
     fn start_file(&mut self) -> Result<(), StorageError> {

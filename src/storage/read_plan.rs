@@ -41,6 +41,8 @@ impl RangeSource for SegmentBytes {
 pub struct ReadPlan {
     /// The segment file and the start position, or `None` if there is nothing to read.
     pub(crate) range: Option<(Arc<dyn DiskFile>, u64)>,
+    /// The base offset of the segment.
+    pub(crate) segment: Offset,
     pub(crate) length: usize,
     pub(crate) first_length: usize,
     pub(crate) available: usize,
@@ -57,6 +59,7 @@ impl ReadPlan {
     pub fn empty(offset: Offset) -> ReadPlan {
         ReadPlan {
             range: None,
+            segment: Offset::NONE,
             length: 0,
             first_length: 0,
             available: 0,

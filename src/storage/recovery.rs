@@ -8,6 +8,7 @@
 mod closed_log;
 mod context;
 mod damaged_segment;
+mod damaged_tail;
 mod epoch_rebuild;
 mod existing_indexes;
 mod index_builder;
@@ -21,7 +22,7 @@ pub(crate) use closed_log::ClosedSegment;
 pub use context::Progress;
 pub(crate) use context::RecoveryContext;
 #[doc(hidden)]
-pub use context::RecoveryOptions;
+pub use context::{DamagedTail, RecoveryOptions};
 pub(crate) use index_builder::{IndexBuilder, later};
 pub(crate) use recovered::{ActiveSegmentState, Recovered};
 pub use recovered::{RecoveryInput, RecoveryReport};
@@ -30,7 +31,8 @@ pub(crate) use segments::{TRUNCATION_MARK_BYTES, rebuild_indexes};
 use milena_wire::model::{Offset, Timestamp};
 
 use super::StorageError;
-use super::leader_epochs::LeaderEpochs;
+use super::checked_file::restore_bit;
+use super::leader_epochs::{LEADER_EPOCH_CHECKPOINT, LeaderEpochs};
 use super::producer_state::ProducerStates;
 use super::segment_times;
 
@@ -158,7 +160,15 @@ fn assemble(
 
 /// Reads the leader epoch checkpoint. The flag is `false` if it is missing, empty or corrupt.
 fn load_epochs(context: &RecoveryContext<'_>) -> Result<(LeaderEpochs, bool), StorageError> {
-    match LeaderEpochs::read_if_there(&**context.disk, context.directory) {
+    let disk = &**context.disk;
+    let mut read = LeaderEpochs::read_if_there(disk, context.directory);
+    // The batches are the weaker source, because their epochs have no checksum.
+    if matches!(read, Err(StorageError::Corrupt { .. }))
+        && restore_bit(disk, &context.directory.join(LEADER_EPOCH_CHECKPOINT)).is_ok()
+    {
+        read = LeaderEpochs::read_if_there(disk, context.directory);
+    }
+    match read {
         // The file is replaced without a flush, so a power loss may leave it empty.
         Ok(Some(epochs)) => {
             let known = epochs.latest().is_some();

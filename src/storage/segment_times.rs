@@ -11,19 +11,18 @@ use serde::{Deserialize, Serialize};
 
 use crate::StorageError;
 use crate::disk::Disk;
+use crate::own_file::OwnFile;
 use crate::segment::SegmentInfo;
 use crate::time_index::TimeEntry;
 use milena_wire::codec::{self, digest};
 use milena_wire::model::{Offset, Timestamp};
 
 /// The name of the file inside a partition directory. Kafka ignores it.
-pub(crate) const SEGMENT_TIMES_FILE: &str = "milena-segment-times";
+pub(crate) const SEGMENT_TIMES_FILE: &str = OwnFile::SegmentTimes.name();
 /// Increment when the format changes. Files of other versions are ignored.
 const VERSION: u32 = 1;
 /// The size of the checksum that precedes the content.
 const DIGEST_SIZE: usize = 8;
-/// Maximum file size, enough for more than a million segments.
-const LENGTH_MAX: usize = 64 << 20;
 
 #[derive(Serialize, Deserialize)]
 struct Content {
@@ -67,10 +66,9 @@ pub(crate) fn recall(
     directory: &Path,
     segments: &mut [SegmentInfo],
 ) -> Result<(), StorageError> {
-    let bytes = match disk.read_file(&directory.join(SEGMENT_TIMES_FILE), LENGTH_MAX) {
-        Ok(bytes) => bytes,
-        Err(StorageError::Corrupt { .. } | StorageError::NotFound { .. }) => return Ok(()),
-        Err(error) => return Err(error),
+    let bytes = match OwnFile::SegmentTimes.read(disk, directory) {
+        Err(StorageError::Corrupt { .. }) => return Ok(()),
+        bytes => bytes?.unwrap_or_default(),
     };
     for entry in decode(&bytes).unwrap_or_default() {
         let base_offset = Offset(entry.base_offset);

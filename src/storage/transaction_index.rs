@@ -3,15 +3,18 @@
 //!
 //! Each segment of a `storage::Log` creates the file on its first abort. Fetch responses carry the
 //! entries so that `read_committed` consumers can skip aborted records. Entries are ordered by last
-//! offset, and the file always matches the entries in memory.
+//! offset, and the file always matches the entries in memory. A file that does not match its
+//! checksum keeps that checksum through all changes, until it is rebuilt.
 
 use std::io::IoSlice;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::StorageError;
+use super::checked_file::{self, CheckedFile};
 use super::disk::{Disk, DiskFile, OpenMode};
 use super::producer_state::CompletedTransaction;
+use milena_wire::codec::digest;
 use milena_wire::model::{Offset, ProducerId};
 
 /// The file name suffix of a transaction index.
@@ -94,12 +97,18 @@ impl AbortedTransaction {
     }
 }
 
+fn encode_all(entries: &[AbortedTransaction]) -> Vec<u8> {
+    Vec::from_iter(entries.iter().map(AbortedTransaction::encode)).into_flattened()
+}
+
 /// The aborted transactions of one segment.
 #[derive(Debug, Clone)]
 pub struct TransactionIndex {
     path: PathBuf,
     file: Option<Arc<dyn DiskFile>>,
     entries: Vec<AbortedTransaction>,
+    /// The checksum that the file did not match when it was opened.
+    mismatch: Option<u64>,
 }
 
 impl TransactionIndex {
@@ -109,6 +118,7 @@ impl TransactionIndex {
             path,
             file: None,
             entries: Vec::new(),
+            mismatch: None,
         }
     }
 
@@ -130,6 +140,7 @@ impl TransactionIndex {
             path,
             file,
             entries,
+            mismatch: None,
         })
     }
 
@@ -142,12 +153,39 @@ impl TransactionIndex {
         path: &Path,
         base_offset: Offset,
     ) -> Result<Option<Vec<AbortedTransaction>>, StorageError> {
-        let bytes = match disk.read_file(path, LENGTH_MAX) {
-            Ok(bytes) => bytes,
-            Err(error) if error.is_not_found() => return Ok(None),
-            Err(error) => return Err(error),
-        };
-        TransactionIndex::parse_entries(&bytes, path, base_offset).map(Some)
+        checked_file::read(disk, path, LENGTH_MAX)?
+            .map(|bytes| TransactionIndex::parse_entries(&bytes, path, base_offset))
+            .transpose()
+    }
+
+    /// Whether the file matches its checksum. `None` if it has none, or does not exist.
+    pub(crate) fn is_intact(disk: &dyn Disk, path: &Path) -> Result<Option<bool>, StorageError> {
+        let file = CheckedFile::read(disk, path, LENGTH_MAX)?;
+        Ok(file.and_then(|file| file.checksum.map(|_| file.mismatch().is_none())))
+    }
+
+    /// Replaces all entries in place, which needs no space.
+    pub(crate) fn overwrite(
+        disk: &dyn Disk,
+        path: &Path,
+        entries: &[AbortedTransaction],
+    ) -> Result<(), StorageError> {
+        let bytes = encode_all(entries);
+        let file = disk.open(path, OpenMode::Create)?;
+        file.write_at(&[IoSlice::new(&bytes)], 0)?;
+        file.truncate(bytes.len() as u64)?;
+        file.sync_data()?;
+        file.set_checksum(digest(&bytes));
+        Ok(())
+    }
+
+    fn update_checksum(&mut self) {
+        let bytes = encode_all(&self.entries);
+        self.mismatch
+            .take_if(|it| checked_file::matches(&bytes, *it));
+        if let Some(file) = self.file.as_ref().filter(|_| self.mismatch.is_none()) {
+            file.set_checksum(digest(&bytes));
+        }
     }
 
     /// Parses the content of an index file into a read-only index.
@@ -164,6 +202,7 @@ impl TransactionIndex {
             path,
             file: None,
             entries,
+            mismatch: None,
         })
     }
 
@@ -209,6 +248,9 @@ impl TransactionIndex {
             file.truncate(whole)?;
         }
         drop(file);
+        if TransactionIndex::is_intact(disk, &path)? == Some(false) {
+            return TransactionIndex::open_below(disk, path, base_offset, offset).map(drop);
+        }
         TransactionIndex::open(disk, path, base_offset)?.truncate_to(offset)
     }
 
@@ -251,7 +293,10 @@ impl TransactionIndex {
         let present = pairs.take_while(|(found, entry)| found == entry).count();
         index.truncate(kept + present)?;
         for entry in &entries[present..] {
-            index.append(disk, *entry)?;
+            index.write_entry(disk, *entry)?;
+        }
+        if present < entries.len() {
+            index.update_checksum();
         }
         Ok(index)
     }
@@ -263,11 +308,11 @@ impl TransactionIndex {
         base_offset: Offset,
     ) -> Result<TransactionIndex, StorageError> {
         let mut index = TransactionIndex::empty(path);
-        let bytes = match disk.read_file(&index.path, LENGTH_MAX) {
-            Ok(bytes) => bytes,
-            Err(error) if error.is_not_found() => return Ok(index),
-            Err(error) => return Err(error),
+        let Some(stored) = CheckedFile::read(disk, &index.path, LENGTH_MAX)? else {
+            return Ok(index);
         };
+        index.mismatch = stored.mismatch();
+        let bytes = stored.bytes;
         let entries = bytes.as_chunks::<ENTRY_SIZE>().0;
         for entry in entries.iter().map_while(AbortedTransaction::decode) {
             let last = index.entries.last().map(|last| last.last_offset);
@@ -286,6 +331,16 @@ impl TransactionIndex {
 
     /// Appends an entry. Its marker must come after that of every existing entry.
     pub fn append(
+        &mut self,
+        disk: &dyn Disk,
+        entry: AbortedTransaction,
+    ) -> Result<(), StorageError> {
+        self.write_entry(disk, entry)?;
+        self.update_checksum();
+        Ok(())
+    }
+
+    fn write_entry(
         &mut self,
         disk: &dyn Disk,
         entry: AbortedTransaction,
@@ -336,6 +391,7 @@ impl TransactionIndex {
             return Ok(());
         }
         self.entries.truncate(kept);
+        self.update_checksum();
         match &self.file {
             Some(file) => file.truncate(self.length()),
             None => Ok(()),

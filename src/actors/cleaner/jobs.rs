@@ -206,10 +206,22 @@ impl CleaningTask {
         &mut self,
         pool: &CleanerPool,
     ) -> Result<Option<Replacement>, CleaningError> {
+        let device = Arc::clone(&self.candidate.dir.device);
         let mut pace = LogPace {
             throttle: &pool.throttle,
-            log: &self.candidate.log.actor,
+            log: &self.candidate.log.actor.clone(),
+            space: device.space(),
+            shortage: None,
         };
+        let result = self.clean_next(pool, &mut pace);
+        result.map_err(|error| pace.shortage.map_or(error, CleaningError::from))
+    }
+
+    fn clean_next(
+        &mut self,
+        pool: &CleanerPool,
+        pace: &mut LogPace<'_>,
+    ) -> Result<Option<Replacement>, CleaningError> {
         let map = match &mut self.map {
             Some(map) => map,
             None => {
@@ -219,12 +231,12 @@ impl CleaningTask {
                 self.candidate.dir.logs.write_checkpoints(false)?;
                 let map = OffsetMap::new(pool.dedupe_bytes, pool.load_factor, self.seed);
                 let map = self.map.insert(map);
-                self.cleaning.fill(map, &mut pace)?;
+                self.cleaning.fill(map, pace)?;
                 self.counted = Some(Counted::new(&pool.map_bytes, map.bytes()));
                 map
             }
         };
-        self.cleaning.next_replacement(map, &mut pace)
+        self.cleaning.next_replacement(map, pace)
     }
 
     /// Records the cleaner checkpoint after all segments have been swapped in.

@@ -11,7 +11,9 @@ use std::time::Duration;
 use actix::Addr;
 
 use crate::log::LogActor;
+use crate::log::free_space::{FreeSpace, Writer};
 use crate::runtime::clock::Clock;
+use milena_storage::StorageError;
 use milena_storage::rate_limiter::RateLimiter;
 use milena_storage::{CleaningStopped, Pace};
 
@@ -78,16 +80,20 @@ impl SharedThrottle {
     }
 }
 
-/// Throttles the cleaning of one log, and stops it if the log's actor has stopped.
+/// Throttles the cleaning of one log, and stops it if the log's actor has stopped or its disk is
+/// nearly full.
 pub(super) struct LogPace<'a> {
     pub(super) throttle: &'a SharedThrottle,
     pub(super) log: &'a Addr<LogActor>,
+    pub(super) space: &'a FreeSpace,
+    pub(super) shortage: Option<StorageError>,
 }
 
 impl Pace for LogPace<'_> {
     fn moved(&mut self, bytes: u64) -> Result<(), CleaningStopped> {
+        self.shortage = self.space.admit(|| Writer::Cleaner, bytes as usize).err();
         // The actor stops when its partition is deleted or reassigned.
-        if self.log.connected() {
+        if self.log.connected() && self.shortage.is_none() {
             self.throttle.moved(bytes)
         } else {
             Err(CleaningStopped)

@@ -21,9 +21,7 @@ pub(crate) enum LoadError {
     Absent,
     #[error(transparent)]
     Read(#[from] ReadError),
-    #[error(
-        "a batch at or after offset {from} is corrupt ({why}); restore the partition's files to make this coordinator available again"
-    )]
+    #[error("a batch at or after offset {from} is corrupt ({why})")]
     Damaged {
         /// The first offset of the chunk that contains the batch.
         from: Offset,
@@ -105,7 +103,7 @@ struct ChunkReader<R> {
 
 impl<R: Replay> ChunkReader<R> {
     fn read_chunk(&mut self, log: &LogReader) -> Result<(), LoadError> {
-        let plan = match log.plan(self.next, self.limits.chunk_bytes, self.end, true) {
+        let plan = match log.plan_verified(self.next, self.limits.chunk_bytes, self.end, true) {
             // The log start offset advanced during the load.
             Err(ReadError::OffsetOutOfRange {
                 log_start_offset, ..

@@ -29,7 +29,7 @@ use milena_wire::record::ValidBatch;
 /// The backoff before loading again if the partition is offline or cannot be read.
 const LOAD_RETRY_BACKOFF: Duration = Duration::from_secs(1);
 /// The backoff for a corrupt log. It is longer because every attempt reads up to the corruption.
-const CORRUPT_LOAD_RETRY_BACKOFF: Duration = Duration::from_secs(60);
+const CORRUPT_LOAD_RETRY_BACKOFF: Duration = Duration::from_secs(5);
 /// A shard that has not served for this long is a problem.
 const LOAD_TIME_MAX: Duration = Duration::from_secs(15);
 
@@ -284,7 +284,7 @@ impl ShardLog {
                 (LOAD_TIME_MAX, LOAD_RETRY_BACKOFF)
             }
         };
-        let advice = "let another replica lead with `milena brokers start-maintenance --id ID`, and repair this one";
+        let advice = "start the other replicas, from which the broker repairs a damaged log; without them, restore the partition's files";
         self.raise(delay, &format!("cannot load its state: {error}"), advice);
         backoff
     }

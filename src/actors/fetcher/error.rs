@@ -4,7 +4,7 @@ use crate::log::messages::NotFollowed;
 use crate::partition::tiered::ResumeError;
 use milena_net::connector::CallError;
 use milena_replication::FetchRefusal;
-use milena_wire::model::ErrorCode;
+use milena_wire::model::{ErrorCode, Offset};
 use milena_wire::protocol::ProtocolError;
 
 /// A failed step of replication. The fetcher retries after every one.
@@ -29,15 +29,22 @@ pub(super) enum FollowError {
     LogFailed,
     #[error(transparent)]
     Tier(#[from] ResumeError),
-    #[error("the range of {0} bytes is too large to be repaired in memory")]
-    RangeTooLarge(u64),
     #[error("the task ended without a result")]
     Dropped,
 }
 
 impl FollowError {
-    /// Whether a leader change made the step obsolete, which needs no operator.
+    /// Whether a leader change or a replacement made the step obsolete, which needs no operator.
     pub(super) fn is_obsolete(&self) -> bool {
-        matches!(self, FollowError::Log(NotFollowed::OtherEpoch))
+        matches!(
+            self,
+            FollowError::Log(
+                NotFollowed::OtherEpoch
+                    | NotFollowed::Moved {
+                        log_end: Offset::ZERO,
+                        ..
+                    }
+            )
+        )
     }
 }

@@ -2,154 +2,211 @@
 //!
 //! Each log directory has one [`Repairer`], which its scrubber wakes. It fetches as a consumer, so
 //! it gets only committed records and can use any ISR member. It repairs one range at a time and
-//! retries with exponential backoff. A partition without another replica is skipped.
+//! retries with exponential backoff. If another replica has the range, but the damage stays, it
+//! starts a [`Replacement`]. A partition without another replica is skipped.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use arc_swap::ArcSwap;
 use bytes::{Bytes, BytesMut};
+use tokio::task::JoinSet;
 
 use super::error::FollowError;
+use super::gaps::lacks_records;
+use super::parts::RepairerParts;
+use super::replacement::{Replacement, remove_old_copies};
 use super::requests;
 use crate::log::repair::Repair;
 use crate::log_dir::LogDir;
 use crate::log_dir::open_logs::OpenLog;
 use crate::partition::messages::PartitionKey;
-use milena_metadata::Image;
-use milena_net::Network;
-use milena_net::connector::{Connector, ConnectorOptions, PeerCheck, Random};
+use milena_net::connector::Connector;
 use milena_storage::Damage;
-use milena_wire::model::{BrokerId, ClusterId, Offset, TopicPartition};
-use milena_wire::record::batches;
+use milena_telemetry::problems::Alarm;
+use milena_wire::model::health::{Kind, Problem, Severity};
+use milena_wire::model::{Offset, TopicPartition};
 
-/// The initial and the maximum backoff. The initial one lets startup end and the scrubber finish a
-/// segment.
-const BACKOFFS: [Duration; 2] = [Duration::from_secs(5), Duration::from_secs(3600)];
+/// The initial and the maximum backoff.
+const BACKOFFS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(30)];
+/// Lets one round serve many notifications, because it visits every log.
+const ROUND_PAUSE: Duration = Duration::from_millis(250);
 /// The largest range that is repaired, because it is held in memory.
 const REPAIR_BYTES_MAX: u64 = 128 << 20;
+/// The number of replicas of one directory that are copied again at a time.
+const REPLACEMENTS_MAX: usize = 4;
 
-/// The dependencies of a [`Repairer`].
-#[derive(Clone)]
-pub struct RepairerParts {
-    pub broker: BrokerId,
-    /// The cluster that other brokers must belong to.
-    pub cluster_id: ClusterId,
-    /// The name of the inter-broker listener.
-    pub listener: Arc<str>,
-    /// The newest metadata.
-    pub image: Arc<ArcSwap<Image>>,
-    pub network: Arc<dyn Network>,
-    /// Provides the jitter for the reconnect backoff.
-    pub random: Random,
-    /// The request timeout.
-    pub timeout: Duration,
+/// The result of the attempts to repair a range from each other replica.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Outcome {
+    NoSource,
+    Written,
+    /// Another replica has the offsets, but its batches cannot take the place of the damage.
+    Unfit,
+}
+
+impl Outcome {
+    /// Whether the repair has failed, if the damage is still known after this many rounds. A
+    /// written range first needs an inspection, and an unfit one may not have been committed yet.
+    fn is_final(self, rounds: u32) -> bool {
+        self == Outcome::Unfit && rounds >= 2 || self == Outcome::Written && rounds >= 8
+    }
 }
 
 /// The background task that repairs the logs of one directory.
 pub struct Repairer {
     dir: Arc<LogDir>,
     parts: RepairerParts,
+    /// The rounds in which another replica has provided each range, by its first offset.
+    rounds: BTreeMap<(TopicPartition, Offset), u32>,
+    replacements: JoinSet<()>,
+    /// The total size of the replicas that have been set aside since none was being copied.
+    replaced_bytes: u64,
+    gap_alarm: Alarm,
 }
 
 impl Repairer {
     pub fn new(dir: Arc<LogDir>, parts: RepairerParts) -> Repairer {
-        Repairer { dir, parts }
+        Repairer {
+            gap_alarm: dir.device.metrics().problems.alarm(),
+            dir,
+            parts,
+            rounds: BTreeMap::new(),
+            replacements: JoinSet::new(),
+            replaced_bytes: 0,
+        }
     }
 
     /// Runs until the future is dropped.
-    pub(super) async fn run(self) {
+    pub(super) async fn run(mut self) {
         let [first, longest] = BACKOFFS;
         let mut backoff = first;
-        loop {
-            tokio::time::sleep(backoff).await;
-            if self.repair_all().await {
-                tokio::select! {
-                    biased;
-                    () = self.dir.logs.damaged() => backoff = first,
-                    () = tokio::time::sleep(backoff) => backoff = (backoff * 2).min(longest),
-                }
-            } else {
-                self.dir.logs.damaged().await;
-                backoff = first;
-            }
+        while !self.dir.startup.has_ended() {
+            tokio::time::sleep(first).await;
+        }
+        while !self.dir.device.is_offline() {
+            let is_left = self.repair_all().await
+                | self.check_gaps().await
+                | remove_old_copies(&self.dir, &self.parts).await;
+            backoff = tokio::select! {
+                biased;
+                Some(_) = self.replacements.join_next() => first,
+                () = self.dir.logs.damaged() => first,
+                () = tokio::time::sleep(backoff), if is_left => (backoff * 2).min(longest),
+            };
+            tokio::time::sleep(ROUND_PAUSE).await;
         }
     }
 
-    /// Tries to repair all known ranges. Returns whether any is left for a retry.
-    async fn repair_all(&self) -> bool {
-        let mut is_left = false;
+    /// Tries to repair all known ranges. Returns whether any must be checked again.
+    async fn repair_all(&mut self) -> bool {
+        let before = std::mem::take(&mut self.rounds);
         for (name, ranges) in self.dir.logs.known_damages() {
-            if self.is_only_replica(&name) {
+            let Some(log) = self.dir.logs.open_log(&name) else {
                 continue;
-            }
-            let others = self.others(&name);
-            for damage in ranges {
-                is_left |= !self.repair(&name, &damage, &others).await;
+            };
+            for damage in ranges
+                .iter()
+                .take_while(|_| !log.gauges.is_being_replaced())
+            {
+                let outcome = self.repair(&name, &log, damage).await;
+                let key = (name.clone(), damage.first_offset);
+                let rounds =
+                    before.get(&key).unwrap_or(&0) + u32::from(outcome != Outcome::NoSource);
+                self.rounds.insert(key, rounds);
+                if outcome.is_final(rounds) && log.reader.damages().contains(damage) {
+                    self.replace(&name, &log).await;
+                }
             }
         }
+        !self.rounds.is_empty()
+    }
+
+    /// Replaces the replicas that have lost segments. Returns whether any must be checked again.
+    async fn check_gaps(&mut self) -> bool {
+        let mut is_left = false;
+        let mut problem = None;
+        for (name, lost_start) in self.dir.logs.take_gap_checks() {
+            let Some(log) = self.dir.logs.open_log(&name) else {
+                continue;
+            };
+            let mut lacks = None;
+            if !log.gauges.is_being_replaced() {
+                lacks =
+                    lacks_records(&self.dir, &self.parts, (&name, &log.reader), lost_start).await;
+            }
+            if lacks == Some(true) {
+                problem = Some(problem.unwrap_or_else(missing_records).in_partition(&name));
+                self.replace(&name, &log).await;
+            }
+            if lacks != Some(false) {
+                self.dir.logs.request_gap_check(&name, lost_start);
+                is_left = true;
+            }
+        }
+        self.gap_alarm.set(problem);
         is_left
     }
 
-    /// Whether the partition has only one replica. `false` if it is not in the metadata yet.
-    fn is_only_replica(&self, name: &TopicPartition) -> bool {
-        let image = self.parts.image.load();
-        let topic = image.topic(&name.topic);
-        let partition = topic.and_then(|topic| topic.partition(name.partition));
-        partition.is_some_and(|partition| partition.replicas.len() == 1)
+    /// Starts copying a replica again, if the disk has room for both copies.
+    async fn replace(&mut self, name: &TopicPartition, log: &OpenLog) {
+        if self.replacements.is_empty() {
+            self.replaced_bytes = 0;
+        }
+        let bytes = self.replaced_bytes + log.reader.size();
+        let device = Arc::clone(&self.dir.device);
+        let level = self.dir.device.run(move || device.space().measure()).await;
+        if !level.is_ok_and(|it| it.has_room_for(bytes)) {
+            log::warn!(
+                "{name} is damaged and must be copied again, which needs {bytes} free bytes; free that space, or reassign the replica"
+            );
+        } else if self.replacements.len() < REPLACEMENTS_MAX
+            && let Some(replacement) = Replacement::begin(&self.dir, &self.parts, name, log)
+        {
+            self.replaced_bytes = bytes;
+            self.replacements.spawn_local(replacement.run());
+        }
     }
 
-    /// Returns the other unfenced ISR members, with the leader first.
-    fn others(&self, name: &TopicPartition) -> Vec<(PartitionKey, BrokerId, (String, u16))> {
-        let image = self.parts.image.load();
-        let Some(topic) = image.topic(&name.topic) else {
-            return Vec::new();
-        };
-        let Some(partition) = topic.partition(name.partition) else {
-            return Vec::new();
+    /// Tries the other ISR members, with the leader first.
+    async fn repair(&self, name: &TopicPartition, log: &OpenLog, damage: &Damage) -> Outcome {
+        let mut outcome = Outcome::NoSource;
+        let Some((key, partition)) = self
+            .parts
+            .partition(name)
+            .filter(|(key, _)| log.topic_id == Some(key.0))
+        else {
+            return outcome;
         };
         let mut others = partition.isr.to_vec();
         others.sort_by_key(|broker| *broker != partition.leader);
-        others
-            .into_iter()
-            .filter(|id| *id != self.parts.broker)
-            .filter_map(|id| {
-                let broker = image.brokers.get(&id).filter(|broker| !broker.fenced)?;
-                let endpoint = broker.endpoint(&self.parts.listener)?;
-                let key = (topic.id, name.partition);
-                Some((key, id, (endpoint.host.clone(), endpoint.port)))
-            })
-            .collect()
-    }
-
-    async fn repair(
-        &self,
-        name: &TopicPartition,
-        damage: &Damage,
-        others: &[(PartitionKey, BrokerId, (String, u16))],
-    ) -> bool {
-        let Some(OpenLog { reader, actor, .. }) = self.dir.logs.open_log(name) else {
-            return false;
-        };
-        for (key, id, (host, port)) in others {
-            let found = match self.fetch_range(*key, damage, *id, (host, *port)).await {
-                Ok(found) => found,
+        let from = damage.first_offset.max(log.reader.log_start_offset());
+        for id in others {
+            let Some(connector) = self.parts.connect(id) else {
+                continue;
+            };
+            let batches = match self.fetch_range(&connector, key, from, damage).await {
+                Ok(batches) => batches,
                 Err(why) => {
                     log::info!("{name}: could not fetch the corrupt range from broker {id}: {why}");
                     continue;
                 }
             };
-            let damage = damage.clone();
-            let suspect = reader.suspect_of(&damage);
-            let repair = Repair {
-                damage,
-                batches: found,
-            };
-            match actor.send(repair).await {
+            match log
+                .actor
+                .send(Repair {
+                    damage: damage.clone(),
+                    batches,
+                })
+                .await
+            {
                 Ok(Ok(true)) => {
                     log::warn!("{name}: repaired a corrupt range with batches from broker {id}");
-                    self.dir.logs.suspects().reinspect(suspect);
-                    return true;
+                    self.dir
+                        .logs
+                        .suspects()
+                        .reinspect(log.reader.suspect_of(damage));
+                    return Outcome::Written;
                 }
                 Ok(Ok(false)) => {
                     log::info!("{name}: the batches of broker {id} do not fit the corrupt range")
@@ -157,35 +214,24 @@ impl Repairer {
                 Ok(Err(error)) => {
                     log::warn!("{name}: could not overwrite a corrupt range: {error}")
                 }
-                Err(_) => return false,
+                Err(_) => return Outcome::NoSource,
             }
+            outcome = Outcome::Unfit;
         }
-        false
+        outcome
     }
 
-    /// Fetches the batches of a corrupt range from another broker.
+    /// Fetches the batches of a corrupt range from `offset` on, or only the first of a large range.
     async fn fetch_range(
         &self,
+        connector: &Connector,
         key: PartitionKey,
+        mut offset: Offset,
         damage: &Damage,
-        broker: BrokerId,
-        address: (&str, u16),
     ) -> Result<Bytes, FollowError> {
-        let wanted = damage.end.saturating_sub(damage.position);
-        if wanted > REPAIR_BYTES_MAX {
-            return Err(FollowError::RangeTooLarge(wanted));
-        }
-        let options = ConnectorOptions {
-            client_id: format!("broker-{}-repairer", self.parts.broker),
-            request_timeout: self.parts.timeout,
-            ..ConnectorOptions::default()
-        };
-        let network = Arc::clone(&self.parts.network);
-        let random = Arc::clone(&self.parts.random);
-        let check = PeerCheck::broker(&self.parts.cluster_id, broker);
-        let connector = Connector::start_checked(network, address, check, options, random);
+        let size = damage.end.saturating_sub(damage.position);
+        let wanted = if size > REPAIR_BYTES_MAX { 1 } else { size };
         let mut found = BytesMut::new();
-        let mut offset = damage.first_offset;
         while offset < damage.next_offset {
             let room = wanted.saturating_sub(found.len() as u64);
             let request = requests::read(key, offset, room);
@@ -193,7 +239,8 @@ impl Repairer {
             let more = requests::batches(response)?;
             // Stop at batches past the range, which are intact here. Compaction may have left a gap
             // before them.
-            let Some((_, next)) = offsets(&more).filter(|(first, _)| *first < damage.next_offset)
+            let Some((_, next)) =
+                requests::offsets(&more).filter(|(first, _)| *first < damage.next_offset)
             else {
                 break;
             };
@@ -207,9 +254,15 @@ impl Repairer {
     }
 }
 
-/// Returns the base offset of the first batch and the offset after the last.
-fn offsets(bytes: &Bytes) -> Option<(Offset, Offset)> {
-    let (first, _) = batches(bytes).next()?.ok()?;
-    let (last, _) = batches(bytes).last()?.ok()?;
-    Some((first.base_offset, last.next_offset()))
+fn missing_records() -> Problem {
+    let message =
+        "a log has lost a segment that another replica has, so consumers can skip its records";
+    let advice = "the broker copies the replica again once the others are in sync and the disk has room for it";
+    Problem::new(
+        Severity::Critical,
+        Kind::LogDamaged,
+        message.to_owned(),
+        advice,
+    )
+    .about("segment")
 }

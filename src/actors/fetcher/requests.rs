@@ -16,6 +16,7 @@ use milena_wire::protocol::messages::list_offsets_request::{
 };
 use milena_wire::protocol::messages::{FetchRequest, ListOffsetsRequest, wire_uuid};
 use milena_wire::protocol::{api_key, encode_body};
+use milena_wire::record;
 
 /// The supported Fetch versions. Version 15 is the first with the replica's broker epoch (KIP-903).
 const FETCH_VERSIONS: (i16, i16) = (15, 18);
@@ -165,6 +166,13 @@ pub(super) fn batches(response: Result<EncodedResponse, CallError>) -> Result<By
         Some((_, response, _)) => Err(FollowError::Rejected(response.error)),
         None => Err(FollowError::NoPartition("Fetch")),
     }
+}
+
+/// Returns the base offset of the first batch and the offset after the last.
+pub(super) fn offsets(bytes: &Bytes) -> Option<(Offset, Offset)> {
+    let (first, _) = record::batches(bytes).next()?.ok()?;
+    let (last, _) = record::batches(bytes).last()?.ok()?;
+    Some((first.base_offset, last.next_offset()))
 }
 
 /// Requests the leader's log start and end offsets.

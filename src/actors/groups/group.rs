@@ -525,8 +525,16 @@ impl Handler<Expire> for GroupActor {
             return self.held_expiry.set(is_due.then(|| held_expiry(&self.id)));
         }
         self.held_expiry.clear();
-        let step = self.group.handle_expiry(self.context.now());
-        self.apply_step(step, ctx);
+        if self
+            .context
+            .settings
+            .hold
+            .confirmed_time(self.context.clock)
+            .is_some()
+        {
+            let step = self.group.handle_expiry(self.context.now());
+            self.apply_step(step, ctx);
+        }
     }
 }
 

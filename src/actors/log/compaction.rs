@@ -33,10 +33,14 @@ impl Handler<BeginCleaning> for LogActor {
         BeginCleaning(cleanable): BeginCleaning,
         ctx: &mut Context<Self>,
     ) -> Self::Result {
-        if self.retired {
+        let Some(now) = self
+            .device
+            .hold()
+            .confirmed_time(self.clock)
+            .filter(|_| !self.retired)
+        else {
             return Box::pin(std::future::ready(Ok(None)));
-        }
-        let now = self.clock.wall();
+        };
         let gauges = Arc::clone(&self.gauges);
         let (reply, begun) = oneshot::channel();
         self.on_disk_thread(

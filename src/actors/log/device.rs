@@ -10,7 +10,9 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
 use actix::prelude::*;
+use tokio::sync::watch;
 
+use super::free_space::FreeSpace;
 use super::write_back::{DirtyShare, InFlightBytes, UnflushedBytes};
 use crate::deletion_hold::DeletionHold;
 use crate::runtime::disk_threads::DiskThreads;
@@ -36,6 +38,8 @@ pub struct LogDirLimits {
     /// kernel.
     pub cached_bytes: Option<u64>,
     pub truncated: TruncatedRetention,
+    /// `milena.disk.free.bytes.min`. `None` derives it from the size of the file system.
+    pub free_bytes_min: Option<u64>,
 }
 
 /// A log directory failed while the broker runs.
@@ -76,6 +80,9 @@ pub struct Device {
     full: Mutex<Option<FullSince>>,
     /// Mirrors `full.is_some()`, so that appends need no lock.
     is_full: AtomicBool,
+    space: FreeSpace,
+    needs_space: watch::Sender<bool>,
+    is_retention_requested: AtomicBool,
     checkpoints: AtomicU64,
 }
 
@@ -85,12 +92,17 @@ struct FullSince {
     logged_at: Moment,
     /// The writes rejected since the directory became full.
     refused: u64,
+    /// Whether the floor explains the last of them.
+    was_low: bool,
 }
 
 impl Device {
     /// Creates a device that is online.
     pub fn new(parts: DeviceParts) -> Device {
+        let floor = parts.limits.free_bytes_min;
         Device {
+            space: FreeSpace::new(Arc::clone(&parts.disk), parts.path.clone(), floor),
+            needs_space: watch::Sender::new(false),
             parts,
             unflushed: Arc::default(),
             offline: AtomicBool::new(false),
@@ -99,6 +111,7 @@ impl Device {
             unclean: AtomicBool::new(false),
             full: Mutex::default(),
             is_full: AtomicBool::new(false),
+            is_retention_requested: AtomicBool::new(false),
             checkpoints: AtomicU64::new(0),
         }
     }
@@ -210,13 +223,15 @@ impl Device {
         let since = full.get_or_insert(FullSince {
             logged_at: Moment(0),
             refused: 0,
+            was_low: false,
         });
+        since.was_low = self.space.is_low();
         since.refused += 1;
         let interval = Duration::from_millis(FULL_LOG_INTERVAL_MS);
         if since.refused == 1 || now.since(since.logged_at) >= interval {
             since.logged_at = now;
             log::error!(
-                "{error}: writes to {} are rejected with KAFKA_STORAGE_ERROR, {} so far; reads continue, and writes resume once there is space",
+                "{error}: writes to {} are rejected with KAFKA_STORAGE_ERROR, {} so far; reads continue, and writes resume once there is space beyond milena.disk.free.bytes.min",
                 self.parts.path.display(),
                 since.refused
             );
@@ -224,18 +239,57 @@ impl Device {
         self.is_full.store(true, Ordering::Relaxed);
     }
 
-    /// Whether the last write was rejected for lack of space, and that was recent.
+    pub fn space(&self) -> &FreeSpace {
+        &self.space
+    }
+
+    /// Notes that another broker, which may follow logs of this directory, has a full disk.
+    pub fn request_retention(&self) {
+        self.is_retention_requested.store(true, Ordering::Relaxed);
+    }
+
+    /// Measures the free space, and returns whether this or another broker needs some.
+    pub(crate) async fn check_space(self: Arc<Self>, now: Moment) -> bool {
+        if self.space.has_floor() {
+            let device = Arc::clone(&self);
+            // The threads stop only when the broker shuts down.
+            let _ = self.threads().run(move || device.space.refresh()).await;
+        }
+        let is_full = self.rejects_writes(now);
+        self.needs_space
+            .send_if_modified(|it| std::mem::replace(it, is_full) != is_full);
+        self.is_retention_requested.swap(false, Ordering::Relaxed) || is_full
+    }
+
+    /// Whether writes were rejected at the last periodic check.
+    pub(crate) fn needs_space(&self) -> bool {
+        *self.needs_space.borrow()
+    }
+
+    /// Waits until [`Self::needs_space`] has this value, but at most for `limit`.
+    pub(crate) fn wait_for_need(
+        &self,
+        value: bool,
+        limit: Duration,
+    ) -> impl Future<Output = ()> + use<> {
+        let mut needs = self.needs_space.subscribe();
+        async move {
+            let _ = tokio::time::timeout(limit, needs.wait_for(|it| *it == value)).await;
+        }
+    }
+
+    /// Whether the free space is below its floor, or a write has recently failed above it.
     pub fn rejects_writes(&self, now: Moment) -> bool {
         // While writes are rejected, `logged_at` advances with every interval.
         let recent = Duration::from_millis(2 * FULL_LOG_INTERVAL_MS);
         let full = lock(&self.full);
-        full.as_ref()
-            .is_some_and(|it| now.since(it.logged_at) < recent)
+        let has_failed = |it: &FullSince| !it.was_low && now.since(it.logged_at) < recent;
+        self.space.is_low() || full.as_ref().is_some_and(has_failed)
     }
 
     /// Records a successful write, which ends the full state.
     pub fn note_written(&self) {
-        if self.is_full.load(Ordering::Relaxed) {
+        if self.is_full.load(Ordering::Relaxed) && !self.space.is_low() {
             self.is_full.store(false, Ordering::Relaxed);
             if let Some(since) = lock(&self.full).take() {
                 log::info!(

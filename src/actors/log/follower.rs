@@ -8,20 +8,21 @@ use std::sync::Arc;
 
 use actix::prelude::*;
 
+use super::free_space::Writer;
 use super::lifecycle::unlink_later;
 use super::messages::{
     FollowerReply, FromLog, NotFollowed, ReadPosition, Replicate, Replicated, Truncate,
     transactions_of,
 };
 use super::truncation_checkpoint::resuming;
-use super::{LogActor, Ownership, Queued, publish_gauges, truncation};
+use super::{LogActor, Ownership, Queued, publish_gauges, truncation, writer_of};
 use crate::runtime::gather::Slot;
 
 use milena_replication::{Leadership, Role, Transactions, Truncation};
 use milena_storage::{AppendError, DeletedFiles, Log, StorageError};
 use milena_telemetry::topic_metrics::TopicCount;
 use milena_wire::model::{LeaderEpoch, Offset, Timestamp};
-use milena_wire::record::BatchHeader;
+use milena_wire::record::{BatchHeader, batches};
 
 /// A queued log operation whose result is reported to the partition in queue order.
 pub(super) type Step = Box<dyn FnOnce(&mut Log) -> StepResult + Send>;
@@ -184,12 +185,18 @@ impl Handler<Replicate> for LogActor {
             || overlapping.is_some()
             || first.is_some_and(|first| self.makes_files_for(first, bytes.len()));
         let is_flush_requested = self.flush.is_requested_by(&bytes);
+        let device = Arc::clone(&self.device);
         let step = move |log: &mut Log| {
             let start = log.log_end_offset();
             if start != from {
                 // The log accepts gaps, which compaction leaves, and so cannot detect this itself.
                 let log_end = start;
                 return StepResult::Refused(NotFollowed::Moved { from, log_end }, slot);
+            }
+            if !bytes.is_empty()
+                && let Err(error) = device.space().admit(|| writer(log, &bytes), bytes.len())
+            {
+                return StepResult::Failed(error, slot);
             }
             let restarted = overlapping.map(|first| log.restart_if_emptied_inside(&first));
             let (deleted, result) = match restarted.unwrap_or(Ok(Vec::new())) {
@@ -213,6 +220,16 @@ impl Handler<Replicate> for LogActor {
         };
         self.take_step(blocks, Box::new(step), ctx);
     }
+}
+
+fn writer(log: &Log, fetched: &[u8]) -> Writer {
+    if batches(fetched)
+        .flatten()
+        .all(|(header, _)| header.is_control())
+    {
+        return Writer::Coordinator;
+    }
+    writer_of(log, Writer::Replica)
 }
 
 impl LogActor {
@@ -247,6 +264,7 @@ impl Handler<Truncate> for LogActor {
                 truncation::save_before_restart(log, &device, epoch, now);
                 log.restart_at(offset)
             }
+            Truncation::Replace => truncation::replace(log, &device, gauges.high_watermark(), now),
         };
         self.truncate_with(truncate, slot, ctx);
     }

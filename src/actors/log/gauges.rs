@@ -3,7 +3,7 @@
 //!
 //! Invariant: each offset has a single writer.
 
-use std::sync::atomic::{AtomicI64, AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use prometheus_client::metrics::gauge::Gauge;
@@ -21,6 +21,7 @@ pub struct PartitionGauges {
     after_hanging: AtomicI64,
     /// 0 is unknown, 1 is not due, and 2 is due.
     tier_retention: AtomicU8,
+    is_being_replaced: AtomicBool,
     topic: Arc<TopicCounters>,
     /// Once the log has failed: the gauge that counts the partition as offline.
     counted_offline: OnceLock<Gauge>,
@@ -44,6 +45,15 @@ impl PartitionGauges {
     /// Whether the log has failed, and rejects writes until the broker restarts.
     pub fn has_failed(&self) -> bool {
         self.counted_offline.get().is_some()
+    }
+
+    /// Whether the replica is damaged, and is being copied again.
+    pub fn is_being_replaced(&self) -> bool {
+        self.is_being_replaced.load(Ordering::SeqCst)
+    }
+
+    pub(crate) fn set_being_replaced(&self, value: bool) {
+        self.is_being_replaced.store(value, Ordering::SeqCst);
     }
 
     /// Marks the log as failed, and counts it in `offline` for as long as the partition is hosted.

@@ -1,4 +1,4 @@
-//! Repairs a corrupt range of a log with batches from another replica.
+//! Repairs a corrupt range of a log with batches from another replica, and its indexes.
 
 use actix::prelude::*;
 use bytes::Bytes;
@@ -30,5 +30,26 @@ impl Handler<Repair> for LogActor {
         self.on_disk_thread(action, ctx);
         // If the job panicked, the actor has already reported it.
         Box::pin(async move { repaired.await.unwrap_or(Ok(false)) })
+    }
+}
+
+/// Rebuilds the indexes that were found to be damaged.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(crate) struct RebuildIndexes;
+
+impl Handler<RebuildIndexes> for LogActor {
+    type Result = ();
+
+    fn handle(&mut self, _: RebuildIndexes, ctx: &mut Context<Self>) {
+        if !self.retired {
+            self.on_disk_thread(rebuild_indexes, ctx);
+        }
+    }
+}
+
+pub(super) fn rebuild_indexes(log: &mut milena_storage::Log) {
+    if let Err(error) = log.rebuild_indexes() {
+        log::warn!("could not rebuild corrupt indexes: {error}");
     }
 }

@@ -5,7 +5,7 @@
 //! watermark are not truncated until they are saved, unless `milena.truncated.retention.ms` is 0.
 
 use super::device::Device;
-use milena_storage::log_dir::PartitionDirectory;
+use super::partition_of;
 use milena_storage::log_dir::truncated::Truncated;
 use milena_storage::{DeletedFiles, Log, StorageError};
 use milena_wire::model::{LeaderEpoch, Offset, Timestamp};
@@ -38,7 +38,8 @@ pub(super) fn truncate(
 /// Usually the leader has deleted or uploaded these records. But after an election that this
 /// replica has missed, nothing shows whether the leader ever had them.
 pub(super) fn save_before_restart(log: &Log, device: &Device, epoch: LeaderEpoch, now: Timestamp) {
-    if log.reader().epoch_for(log.log_end_offset() + -1) == Some(epoch) {
+    // On a full disk, the leader has deleted them to make room.
+    if device.space().is_low() || log.reader().epoch_for(log.log_end_offset() + -1) == Some(epoch) {
         return;
     }
     // Starting one offset before a segment links that segment instead of copying it.
@@ -47,6 +48,25 @@ pub(super) fn save_before_restart(log: &Log, device: &Device, epoch: LeaderEpoch
         // A failure is logged, and returned only for committed records.
         let _ = save(log, device, offset, records);
     }
+}
+
+/// Saves all segments of a damaged log as links, and empties it.
+pub(super) fn replace(
+    log: &mut Log,
+    device: &Device,
+    high_watermark: Offset,
+    at: Timestamp,
+) -> Result<Vec<DeletedFiles>, StorageError> {
+    let epoch = log.reader().epoch_for(high_watermark + -1);
+    let copy = Truncated {
+        partition: partition_of(log).ok_or_else(|| device.poisoned())?,
+        offsets: log.log_start_offset()..high_watermark,
+        at,
+        is_committed: false,
+        damaged: Some(epoch.unwrap_or(LeaderEpoch(0))),
+    };
+    log.save_tail(Offset(-1), &copy.path(device.path()))?;
+    log.restart_at(Offset::ZERO)
 }
 
 /// Describes the records from `offset` on. Returns `None` if there are none, or none are kept.
@@ -58,14 +78,14 @@ fn describe(
     at: Timestamp,
 ) -> Option<Truncated> {
     let offsets = offset.max(log.log_start_offset())..log.log_end_offset();
-    let directory = PartitionDirectory::parse(log.directory().file_name()?.to_str()?)?;
     let is_kept =
         !offsets.is_empty() && (device.truncated_retention().ms > 0 || device.hold().is_held());
     is_kept.then_some(Truncated {
-        partition: directory.partition,
+        partition: partition_of(log)?,
         offsets,
         at,
         is_committed,
+        damaged: None,
     })
 }
 

@@ -4,7 +4,7 @@
 //! Updated when the partition host opens or deletes a log, and when a move completes. Invariants:
 //!
 //! - A partition is in one directory at a time.
-//! - A partition whose directory is missing is not recreated in another if that could lose records.
+//! - A log is opened or created only on a verdict of [`milena_replication::log_location`].
 //! - A name is claimed from the opening of its log until its deletion, so a recreated topic never
 //!   sees its predecessor's directory.
 
@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use actix::prelude::*;
+use arc_swap::ArcSwap;
 
 use super::LogDir;
 use super::open_logs::OpenLog;
@@ -24,7 +25,10 @@ use milena_metadata::balance::DiskUsage;
 use milena_metadata::lost_directory::{self, lost_with};
 use milena_metadata::{Image, PartitionImage};
 use milena_replication::PartitionKey;
-use milena_replication::data_loss::{MissingDirectory, OtherReplicas};
+use milena_replication::data_loss::OtherReplicas;
+use milena_replication::log_location::{
+    Directories, Facts, Found, OfflineReason, Recorded, Verdict,
+};
 use milena_storage::log_dir::{KnownDirectories, current_directory_name};
 use milena_wire::model::{DirectoryId, LOST_DIRECTORY, TopicId, TopicPartition};
 
@@ -50,6 +54,8 @@ pub struct LogDirs {
     is_started: AtomicBool,
     /// Whether the latest attempt to mark directories as stale has failed.
     are_marks_missing: AtomicBool,
+    /// The full directories of other brokers. They are known only while one of these is full.
+    full_elsewhere: ArcSwap<Vec<DirectoryId>>,
     reporter: OnceLock<Recipient<ReplicasPlaced>>,
 }
 
@@ -77,10 +83,8 @@ struct Place {
     dir: u32,
     /// Whether the name is claimed: its log is open, or is being opened or deleted.
     is_taken: bool,
-    /// Whether this log was already selected since startup. A retry does not check it again.
-    is_chosen: bool,
-    /// See [`Location::may_be_elsewhere`]. It is decided when the log is first selected.
-    may_be_elsewhere: bool,
+    /// Once this log has been selected: [`Location::may_be_elsewhere`]. A retry keeps that verdict.
+    chosen: Option<bool>,
 }
 
 impl Place {
@@ -88,15 +92,14 @@ impl Place {
         Place {
             dir: u32::try_from(dir).expect("a broker has fewer log directories than four billion"),
             is_taken: false,
-            is_chosen: false,
-            may_be_elsewhere: false,
+            chosen: None,
         }
     }
 
     fn claimed(dir: usize) -> Place {
         Place {
             is_taken: true,
-            is_chosen: true,
+            chosen: Some(false),
             ..Place::of(dir)
         }
     }
@@ -130,39 +133,6 @@ impl From<OfflineReason> for NotLocated {
     }
 }
 
-/// The reason why a partition is offline.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
-pub(crate) enum OfflineReason {
-    /// Its directory has failed.
-    #[error("their log directory has failed")]
-    Failed,
-    /// The partition is, or may be, in a directory that is unavailable.
-    #[error("their log directory is missing or unusable")]
-    Missing,
-    /// Its log was found, but a newer one may be in a directory that could not be opened.
-    #[error(
-        "their logs may be outdated copies of logs in an unusable log directory; mount that disk and restart the broker. If the disk is lost, first start the brokers of the other replicas, so that an outdated copy does not lead, and then replace its path with `gone` in the file milena-log-dirs"
-    )]
-    FoundBesideUnusable,
-    /// Its log was found, but a newer one may be in this directory, which is not configured.
-    #[error(
-        "their logs may be outdated copies, because the log directory {0} is missing; restore it, or add the line `{0} gone` to the file milena-log-dirs in the metadata directory to use the copies, and restart the broker"
-    )]
-    FoundOutside(DirectoryId),
-    /// A failed directory may have an earlier log of it, which would not be known to be outdated.
-    #[error(
-        "a failed log directory could not be marked as stale in the file milena-log-dirs; free space in the metadata directory"
-    )]
-    MarksMissing,
-}
-
-impl OfflineReason {
-    /// Whether it can end without a restart.
-    pub(crate) fn is_transient(self) -> bool {
-        self == OfflineReason::MarksMissing
-    }
-}
-
 /// The directories of replicas, to be reported to the controller.
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "()")]
@@ -192,6 +162,7 @@ impl LogDirs {
             locations: Mutex::new(locations),
             is_started: AtomicBool::new(false),
             are_marks_missing: AtomicBool::new(false),
+            full_elsewhere: ArcSwap::default(),
             reporter: OnceLock::new(),
         }
     }
@@ -254,6 +225,15 @@ impl LogDirs {
         } else {
             LOST_DIRECTORY
         }
+    }
+
+    /// Replaces the list of other brokers' directories that are full.
+    pub fn set_full_elsewhere(&self, ids: Vec<DirectoryId>) {
+        self.full_elsewhere.store(Arc::new(ids));
+    }
+
+    pub(crate) fn is_full_elsewhere(&self, id: DirectoryId) -> bool {
+        self.full_elsewhere.load().contains(&id)
     }
 
     /// Returns the directory with this path.
@@ -322,11 +302,8 @@ impl LogDirs {
     /// Selects the directory for a partition, and claims its name until [`Self::release`] or
     /// [`Self::forget`].
     ///
-    /// The order of preference is: the directory that has the log; the `recorded` one from the
-    /// metadata, if it is available; and, only if the log may start empty, the directory that had
-    /// it, the requested one or the emptiest one. `others` are the directories that this broker had
-    /// in its previous run, and `incoming_bytes` is the size that a rebalance expects the log to
-    /// reach.
+    /// `others` are the directories that this broker had in its previous run, and `incoming_bytes`
+    /// is the size that a rebalance expects the log to reach.
     pub(crate) fn locate(
         &self,
         name: &TopicPartition,
@@ -336,35 +313,25 @@ impl LogDirs {
         other_replicas: OtherReplicas,
         incoming_bytes: u64,
     ) -> Result<Location, NotLocated> {
-        let can_be_lost = self.index_of(recorded).is_none()
-            && other_replicas.allow_empty_log(self.missing(recorded));
-        let may_begin = can_be_lost || recorded.is_zero() && self.may_be_new(others);
-        let expected = match self.index_of(recorded) {
-            Some(index) => Ok(Some(index)),
-            None if !may_begin => Err(OfflineReason::Missing),
-            None if other_replicas.rely_on_local_replica() => Ok(self.checkpointed_in(name, topic)),
-            None => Ok(None),
-        };
         let mut locations = self.locations();
-        if let Some(mut place) = locations.by_name.get(name).copied() {
-            let dir = &self.dirs[place.dir()];
-            if dir.device.is_offline() {
-                return Err(OfflineReason::Failed.into());
+        let place = locations.by_name.get(name).copied();
+        let facts = Facts {
+            others: other_replicas,
+            recorded: self.classify(recorded),
+            found: place.map(|place| (place.dir(), self.describe(name, topic, place))),
+            checkpointed_in: self.checkpointed_in(name, topic),
+            directories: self.directories(others),
+        };
+        let (required, starts_empty) = match facts.decide() {
+            Verdict::Offline(why) => return Err(why.into()),
+            Verdict::Open { may_be_elsewhere } => {
+                let mut place = place.expect("only a log that was found is opened");
+                place.chosen = Some(may_be_elsewhere);
+                return self.take_found(&mut locations, name, place);
             }
-            if !place.is_chosen {
-                self.check_not_outdated(name, topic, dir, recorded, other_replicas)?;
-                place.may_be_elsewhere = match expected {
-                    Ok(index) => index.is_some_and(|index| index != place.dir()),
-                    Err(_) => other_replicas.rely_on_local_replica(),
-                };
-            }
-            return self.take_found(&mut locations, name, place);
-        }
-        let is_new_copy = expected == Ok(None) && !other_replicas.rely_on_local_replica();
-        if is_new_copy && self.are_marks_missing.load(Ordering::Acquire) {
-            return Err(OfflineReason::MarksMissing.into());
-        }
-        let index = expected?
+            Verdict::Create { dir, replaces_lost } => (dir, replaces_lost),
+        };
+        let index = required
             .or_else(|| self.emptiest(&mut locations, name, incoming_bytes))
             .ok_or(OfflineReason::Failed)?;
         let dir = &self.dirs[index];
@@ -380,7 +347,7 @@ impl LogDirs {
         Ok(Location {
             dir: Arc::clone(dir),
             duplicates: Vec::new(),
-            starts_empty: can_be_lost && !recorded.is_zero(),
+            starts_empty,
             may_be_elsewhere: false,
         })
     }
@@ -394,34 +361,38 @@ impl LogDirs {
             .filter(|_| !self.is_started.load(Ordering::Acquire))
     }
 
-    /// Fails if the log in `dir` may be an outdated copy of one in a missing directory, such as the
-    /// log on a disk that has returned after the partition was replicated to another one.
-    fn check_not_outdated(
-        &self,
-        name: &TopicPartition,
-        topic: TopicId,
-        dir: &LogDir,
-        recorded: DirectoryId,
-        others: OtherReplicas,
-    ) -> Result<(), OfflineReason> {
-        let is_relied_on = others.rely_on_local_replica();
-        let (is_doubtful, missing) = if recorded == LOST_DIRECTORY {
-            // The metadata no longer records the log's directory. The log was in use if it has a
-            // checkpoint, which a manual copy lacks, and its disk has not been absent.
-            let was_in_use = dir.startup.may_have_checkpoints_of(name, topic)
-                && !self.known.stale.contains(&dir.device.id());
-            (is_relied_on && !was_in_use, self.known.removed.first())
-        } else {
-            let is_settled = recorded.is_zero()
-                || self.index_of(recorded).is_some()
-                || self.known.gone.contains(&recorded);
-            (!is_settled, is_relied_on.then_some(&recorded))
-        };
-        match missing {
-            _ if !is_doubtful => Ok(()),
-            _ if !self.unusable.is_empty() => Err(OfflineReason::FoundBesideUnusable),
-            Some(missing) => Err(OfflineReason::FoundOutside(*missing)),
-            None => Ok(()),
+    fn describe(&self, name: &TopicPartition, topic: TopicId, place: Place) -> Found {
+        let dir = &self.dirs[place.dir()];
+        let is_stale = self.known.stale.contains(&dir.device.id());
+        match place.chosen {
+            _ if dir.device.is_offline() => Found::Failed,
+            Some(may_be_elsewhere) => Found::Chosen { may_be_elsewhere },
+            None if !is_stale && dir.startup.may_have_checkpoints_of(name, topic) => Found::InUse,
+            None => Found::Unconfirmed,
+        }
+    }
+
+    fn classify(&self, recorded: DirectoryId) -> Recorded {
+        match self.index_of(recorded) {
+            Some(index) => Recorded::Present(index),
+            None if recorded.is_zero() => Recorded::Unassigned,
+            None if recorded == LOST_DIRECTORY => Recorded::Unknown,
+            None if self.known.gone.contains(&recorded) => Recorded::DeclaredLost,
+            None => Recorded::Missing(recorded),
+        }
+    }
+
+    /// Describes all directories. `previous` are those of the last registration.
+    fn directories(&self, previous: &[DirectoryId]) -> Directories {
+        let is_missing = |id: &DirectoryId| matches!(self.classify(*id), Recorded::Missing(_));
+        let is_incomplete =
+            !self.unusable.is_empty() || !self.absent.is_empty() || previous.iter().any(is_missing);
+        Directories {
+            has_unusable: !self.unusable.is_empty(),
+            has_failed: self.dirs.iter().any(|dir| dir.device.is_offline()),
+            removed: self.known.removed.first().copied(),
+            may_hide_unassigned: is_incomplete && !self.is_started.load(Ordering::Acquire),
+            are_marks_missing: self.are_marks_missing.load(Ordering::Acquire),
         }
     }
 
@@ -440,7 +411,7 @@ impl LogDirs {
         }
         let claimed = Place {
             is_taken: true,
-            is_chosen: true,
+            chosen: place.chosen.or(Some(false)),
             ..place
         };
         locations.by_name.insert(name.clone(), claimed);
@@ -449,42 +420,14 @@ impl LogDirs {
             dir: Arc::clone(&self.dirs[place.dir()]),
             duplicates: duplicates.map(|at| Arc::clone(&self.dirs[*at])).collect(),
             starts_empty: false,
-            may_be_elsewhere: place.may_be_elsewhere,
+            may_be_elsewhere: place.chosen == Some(true),
         })
-    }
-
-    /// Whether a partition without a recorded directory can be assumed to have no records yet.
-    fn may_be_new(&self, others: &[DirectoryId]) -> bool {
-        let all_here = || {
-            let is_here =
-                |other| self.index_of(other).is_some() || self.known.gone.contains(&other);
-            others.iter().copied().all(is_here)
-        };
-        self.is_started.load(Ordering::Acquire)
-            || self.unusable.is_empty() && self.absent.is_empty() && all_here()
     }
 
     /// Whether a replica is in none of the configured directories, although all of them work.
     pub(super) fn is_lost(&self, name: &TopicPartition, recorded: DirectoryId) -> bool {
-        let recorded = self.recorded(recorded);
-        !recorded.is_zero()
-            && self.index_of(recorded).is_none()
-            && self.directory_of(name).is_none()
-            && self.missing(recorded) != MissingDirectory::MayReturn
-    }
-
-    /// Classifies a recorded directory that is not among the opened ones.
-    fn missing(&self, recorded: DirectoryId) -> MissingDirectory {
-        let works = |dir: &Arc<LogDir>| !dir.device.is_offline();
-        if self.known.gone.contains(&recorded) {
-            MissingDirectory::DeclaredLost
-        } else if !self.unusable.is_empty() || !self.dirs.iter().all(works) {
-            MissingDirectory::MayReturn
-        } else if recorded == LOST_DIRECTORY && self.known.removed.is_empty() {
-            MissingDirectory::Unknown
-        } else {
-            MissingDirectory::NotConfigured
-        }
+        let recorded = self.classify(self.recorded(recorded));
+        self.directory_of(name).is_none() && self.directories(&[]).have_lost(recorded)
     }
 
     fn index_of(&self, id: DirectoryId) -> Option<usize> {

@@ -15,10 +15,11 @@ use crate::log_dir::assignment::LogDirs;
 use crate::log_dir::recovery_progress::ProgressReporter;
 use crate::runtime::clock::Clock;
 use milena_replication::data_loss::OtherReplicas;
-use milena_storage::log_dir::{DirectoryRole, current_directory_name, rename_partition};
+use milena_storage::log_dir::current_directory_name;
 use milena_storage::partition_metadata::{read_partition_metadata, write_partition_metadata};
 use milena_storage::{
-    ClosedLog, Log, LogConfig, RecoveryInput, RecoveryOptions, RecoveryReport, StorageError,
+    ClosedLog, DamagedTail, Log, LogConfig, RecoveryInput, RecoveryOptions, RecoveryReport,
+    StorageError,
 };
 use milena_wire::model::{Offset, TopicId, TopicPartition, Uuid};
 
@@ -52,6 +53,16 @@ impl LogLoader {
     /// Returns `None` if the log may be elsewhere, and what was found is not this topic's.
     /// The partition must then be located again.
     pub(crate) fn open(&self) -> Result<Option<(Log, Offset)>, StorageError> {
+        match self.try_open() {
+            // Retention can free space only in an open log.
+            Err(error) if error.is_out_of_space() && self.dir.device.space().release_reserve() => {
+                self.try_open()
+            }
+            opened => opened,
+        }
+    }
+
+    fn try_open(&self) -> Result<Option<(Log, Offset)>, StorageError> {
         let path = self
             .dir
             .device
@@ -68,11 +79,22 @@ impl LogLoader {
                     return Ok(None);
                 }
             }
-            (self.recover(path, is_known, closed.as_ref())?, is_known)
+            match self.recover(path.clone(), is_known, closed.as_ref()) {
+                Err(error @ StorageError::Corrupt { .. }) if is_known && self.can_be_copied() => {
+                    let aside = self.rename_to_stray()?;
+                    log::warn!(
+                        "{error}; the log was set aside as {aside}, and is copied from its leader"
+                    );
+                    self.drop_stale_checkpoints()?;
+                    (self.recover(path, false, None)?, false)
+                }
+                log => (log?, is_known),
+            }
         };
         for dir in self.earlier_directories() {
             dir.logs.disown(&self.name);
         }
+        log.set_config(Arc::clone(&self.config));
         log.bound_open_files(Arc::clone(self.dir.device.open_files()));
         log.bound_producers(self.dir.device.producer_memory());
         log.watch_damage(Arc::clone(self.dir.logs.suspects()) as Arc<_>);
@@ -97,7 +119,7 @@ impl LogLoader {
             return Ok(None);
         };
         let disk = Arc::clone(self.dir.device.disk());
-        let config = Arc::clone(&self.config);
+        let config = self.config_for_loading();
         let input = self.input(true);
         Log::reopen(
             disk,
@@ -117,7 +139,7 @@ impl LogLoader {
         closed: Option<&ClosedLog>,
     ) -> Result<Log, StorageError> {
         let disk = Arc::clone(self.dir.device.disk());
-        let config = Arc::clone(&self.config);
+        let config = self.config_for_loading();
         let progress = ProgressReporter {
             progress: self.dir.startup.progress(),
             directory: self.dir.device.path(),
@@ -129,12 +151,19 @@ impl LogLoader {
             progress: &progress,
             closed,
             producer_memory: Some(self.dir.device.producer_memory()),
+            is_complete: !self.dir.startup.may_lack_records(),
+            damaged_tail: self.damaged_tail(),
         };
         let (mut log, report) = Log::open_with(disk, path.clone(), config, &input, now, options)?;
         log_recovery(&self.name, &report);
         if is_known {
             self.dir.startup.progress().note_recovered(&path, &report);
             self.refuse_if_short(&path, log.log_start_offset()..log.log_end_offset())?;
+            let lost_start =
+                Some(log.log_start_offset() + -1).filter(|it| *it >= input.log_start_offset);
+            if log.segments() > 1 || lost_start.is_some() {
+                self.dir.logs.request_gap_check(&self.name, lost_start);
+            }
         }
         if log.log_end_offset() < input.recovery_point {
             // Otherwise the next recovery would skip the validation of the records appended from
@@ -144,6 +173,33 @@ impl LogLoader {
         }
         self.flush_recovered(&mut log)?;
         Ok(log)
+    }
+
+    /// No producer expires by a clock that is not confirmed yet.
+    fn config_for_loading(&self) -> Arc<LogConfig> {
+        let mut config = Arc::clone(&self.config);
+        if self.dir.device.hold().confirmed_time(self.clock).is_none() {
+            Arc::make_mut(&mut config).producer_id_expiration_ms = i64::MAX;
+        }
+        config
+    }
+
+    fn can_be_copied(&self) -> bool {
+        !self.others.rely_on_local_replica() && self.has_leader
+    }
+
+    fn rename_to_stray(&self) -> Result<String, StorageError> {
+        super::strays::set_aside(&self.dir.device, &self.name, Uuid(self.random))
+    }
+
+    fn damaged_tail(&self) -> DamagedTail {
+        match self.others {
+            OtherReplicas::AlsoElectable if !self.dir.startup.may_lack_records() => {
+                DamagedTail::Refuse
+            }
+            _ if self.can_be_copied() => DamagedTail::Truncate,
+            _ => DamagedTail::Salvage,
+        }
     }
 
     /// Flushes the records that a killed broker left in the page cache, if the topic's flush policy
@@ -186,7 +242,7 @@ impl LogLoader {
         let is_foreign = startup.has_checkpoints_of_other_topic(&self.name, self.topic_id);
         // The topic may have been recreated while this broker was down, and the leader has all its
         // records.
-        let can_be_copied = !self.others.rely_on_local_replica() && self.has_leader;
+        let can_be_copied = self.can_be_copied();
         let other = match read_partition_metadata(disk, path) {
             Err(StorageError::Corrupt { .. }) | Ok(None)
                 if is_foreign || can_be_copied && !is_ours =>
@@ -211,16 +267,7 @@ impl LogLoader {
                 other => other,
             },
         };
-        let name = current_directory_name(&self.name);
-        let aside = rename_partition(
-            disk,
-            self.dir.device.path(),
-            &name,
-            &self.name,
-            DirectoryRole::Stray,
-            Uuid(self.random),
-        )?;
-        disk.sync_dir(self.dir.device.path())?;
+        let aside = self.rename_to_stray()?;
         let reason = match other {
             Some(id) => format!("belongs to another topic of this name, with id {id}"),
             None => "has no readable topic id".to_owned(),

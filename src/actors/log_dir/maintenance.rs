@@ -12,17 +12,25 @@ use actix::prelude::*;
 use super::LogDir;
 use super::checkpoints::write_checkpoints;
 use super::scrubber::Scrubber;
-use crate::log::lifecycle::{ApplyRetention, ExpireProducers};
+use crate::log::retention::{ApplyRetention, DeleteSegments, ExpireProducers, Urgency};
 use crate::runtime::clock::Clock;
 use milena_storage::StorageError;
 use milena_storage::log_dir::truncated;
-use milena_wire::model::{Offset, Timestamp};
+use milena_wire::model::Offset;
 
 /// The maximum logs per directory that apply retention concurrently. Each is lent to a disk thread
 /// meanwhile, and writes queue behind these jobs.
 const RETENTION_AT_A_TIME: usize = 4;
 /// How often a directory checks whether the memory for producer state is scarce.
 const PRODUCER_CHECK_INTERVAL: Duration = Duration::from_secs(10);
+
+const SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// How often retention runs while a disk is full.
+const RELIEF_INTERVAL: Duration = Duration::from_secs(1);
+/// How long that continues after the first deletions have ended the shortage.
+const RELIEF_TIME: Duration = Duration::from_secs(10);
+/// Limits the CPU that this takes in a directory with very many logs.
+const PAUSE_PER_LOG: Duration = Duration::from_micros(200);
 
 /// The intervals of a directory's periodic tasks.
 #[derive(Debug, Clone, Copy)]
@@ -115,7 +123,7 @@ impl LogDirActor {
         let mut logs = self.dir.logs.list();
         // A log that never had a record has nothing to delete.
         logs.retain(|(_, log)| log.reader.log_end_offset() > Offset::ZERO);
-        let expired = expire_truncated(Arc::clone(&self.dir), self.clock.wall());
+        let expired = expire_truncated(Arc::clone(&self.dir), self.clock);
         let round = async move {
             expired.await;
             for chunk in logs.chunks(RETENTION_AT_A_TIME) {
@@ -138,10 +146,58 @@ impl LogDirActor {
     }
 }
 
-async fn expire_truncated(dir: Arc<LogDir>, now: Timestamp) {
-    if dir.device.hold().is_held() {
-        return;
+/// Applies retention continuously while a disk is full, so that a lower limit takes effect at once.
+async fn relieve(dir: Arc<LogDir>, clock: Clock) {
+    let mut until = clock.now();
+    let mut trims_until = until;
+    while !dir.device.is_offline() {
+        if Arc::clone(&dir.device).check_space(clock.now()).await {
+            until = clock.now() + RELIEF_TIME;
+        }
+        if dir.device.needs_space() {
+            trims_until = until;
+        }
+        let mut pause = SPACE_CHECK_INTERVAL;
+        if clock.now() < until {
+            expire_truncated(Arc::clone(&dir), clock).await;
+            delete_urgently(&dir, clock.now() < trims_until).await;
+            pause = RELIEF_INTERVAL + PAUSE_PER_LOG * dir.logs.count() as u32;
+        }
+        tokio::time::sleep(pause).await;
     }
+}
+
+async fn delete_urgently(dir: &LogDir, is_full: bool) {
+    let logs = dir
+        .logs
+        .list()
+        .into_iter()
+        .filter(|(_, log)| log.reader.size() > 0);
+    let logs = Vec::from_iter(logs.map(|(_, log)| (log.actor, log.gauges.recovery_point())));
+    let trims = is_full
+        && write_checkpoints(Arc::clone(&dir.logs), false)
+            .await
+            .is_ok();
+    for chunk in logs.chunks(RETENTION_AT_A_TIME) {
+        let requests = chunk.iter().map(|&(ref actor, checkpointed)| {
+            actor.send(DeleteSegments(if trims {
+                Urgency::Trim { checkpointed }
+            } else {
+                Urgency::ExpireBatches
+            }))
+        });
+        for pending in Vec::from_iter(requests) {
+            // A log whose actor has stopped needs no retention.
+            let _ = pending.await;
+        }
+    }
+}
+
+async fn expire_truncated(dir: Arc<LogDir>, clock: Clock) {
+    let hold = dir.device.hold();
+    let Some(now) = hold.confirmed_time(clock).filter(|_| !hold.is_held()) else {
+        return;
+    };
     let device = Arc::clone(&dir.device);
     let retention = device.truncated_retention();
     let expire = move || truncated::expire(device.disk().as_ref(), device.path(), retention, now);
@@ -169,6 +225,7 @@ impl Actor for LogDirActor {
         }
         ctx.run_interval(self.intervals.retention, LogDirActor::apply_retention);
         self.resume_after_hold(ctx);
+        ctx.spawn(relieve(Arc::clone(&self.dir), self.clock).into_actor(self));
         ctx.run_interval(PRODUCER_CHECK_INTERVAL, LogDirActor::release_producers);
         if let Some(scrubber) = self.scrubber.take() {
             ctx.spawn(scrubber.run().into_actor(self));

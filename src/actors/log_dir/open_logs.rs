@@ -44,6 +44,8 @@ pub struct OpenLogs {
     suspects: Arc<Suspects>,
     /// Notified when the set of known corrupt ranges changes.
     damaged: Notify,
+    /// The logs that may lack a segment, each with an offset that it has lost at its start.
+    gap_checks: Mutex<BTreeMap<TopicPartition, Option<Offset>>>,
     /// The corrupt ranges that a previous run found in logs that are not open.
     expected_damages: Mutex<DamagedRanges>,
     /// The startup checkpoints of logs that are not open: not opened yet, failed to open, or
@@ -72,6 +74,7 @@ impl OpenLogs {
             cleaned: Mutex::default(),
             suspects: Arc::default(),
             damaged: Notify::new(),
+            gap_checks: Mutex::default(),
             expected_damages: Mutex::new(expected_damages(&device)),
             carried: Mutex::new(checkpoints.clone()),
             written: Mutex::new(checkpoints.clone()),
@@ -160,16 +163,21 @@ impl OpenLogs {
         if let Some(ranges) = expected {
             log.reader.expect_damages(&ranges);
         }
-        if log.reader.damages_count() > 0 {
-            self.note_damaged();
-        }
+        let is_damaged = log.reader.damages_count() > 0;
         self.by_name().insert(partition.clone(), log);
         self.disown(&partition);
+        if is_damaged {
+            self.suspects.wake();
+        }
+        if is_damaged || lock(&self.gap_checks).contains_key(&partition) {
+            self.note_damaged();
+        }
     }
 
     /// Removes a log that was deleted or moved away.
     pub fn remove(&self, partition: &TopicPartition) {
         self.by_name().remove(partition);
+        lock(&self.gap_checks).remove(partition);
         self.set_cleaned(partition, None);
     }
 
@@ -279,6 +287,25 @@ impl OpenLogs {
 
     pub(super) fn note_damaged(&self) {
         self.damaged.notify_one();
+    }
+
+    /// Queues a log for a comparison of its gaps with another replica.
+    pub(crate) fn request_gap_check(&self, partition: &TopicPartition, lost_start: Option<Offset>) {
+        lock(&self.gap_checks)
+            .entry(partition.clone())
+            .or_insert(lost_start);
+    }
+
+    /// Removes the open logs from that queue.
+    pub(crate) fn take_gap_checks(&self) -> Vec<(TopicPartition, Option<Offset>)> {
+        let open_logs = self.by_name();
+        let mut taken = Vec::new();
+        lock(&self.gap_checks).retain(|name, start| {
+            let is_open = open_logs.contains_key(name);
+            taken.extend(is_open.then(|| (name.clone(), *start)));
+            !is_open
+        });
+        taken
     }
 
     /// Returns all known corrupt ranges.

@@ -14,9 +14,7 @@ use std::path::{Path, PathBuf};
 
 use milena_storage::StorageError;
 use milena_storage::disk::Disk;
-use milena_storage::log_dir::{
-    KNOWN_DIRECTORIES_FILE, KnownDirectories, Owner, QUORUM_DIRECTORY, find_use, read_owner,
-};
+use milena_storage::log_dir::{KnownDirectories, Owner, QUORUM_DIRECTORY, find_use, read_owner};
 use milena_wire::model::{BrokerId, ClusterId, DirectoryId};
 
 /// The directories in a broker's configuration.
@@ -191,10 +189,8 @@ impl OwnershipCheck {
         if let Some(id) = formatted_as.filter(|_| owner.properties.is_none())
             && find_use(disk, path)?.is_none()
         {
-            let list = self.metadata.join(KNOWN_DIRECTORIES_FILE);
             let why = format!(
-                "it has directory.id {id} and is empty now; mount its disk, or, if its data is permanently lost, write `{id} gone` in place of its line in {}, and restart the broker",
-                list.display()
+                "it has directory.id {id} and is empty now; mount its disk, or, if its data is permanently lost, run `milena storage declare-lost FILE --directory {id} --execute`, and restart the broker"
             );
             return Err(StorageError::Failed {
                 operation: "find the data of",

@@ -1,23 +1,30 @@
-//! Verifies old segments in the background, so that corruption is found while a replica can still
+//! Verifies segments in the background, so that corruption is found while a replica can still
 //! repair it.
 //!
-//! Each `LogDirActor` runs one scrubber. A round reads all rolled segments in order, one megabyte
-//! per disk job, throttled to `milena.scrub.max.bytes.per.second`. Segments in which a reader found
-//! invalid data (`suspects`) are inspected immediately, even if rounds are disabled. It reads one
-//! segment at a time, and uses one timer regardless of the number of logs.
+//! Each `LogDirActor` runs one scrubber. A round reads all segments in order, one megabyte per disk
+//! job, throttled to `milena.scrub.max.bytes.per.second`. An operator's request interrupts a round,
+//! and segments in which a reader found invalid data (`suspects`) interrupt both. It runs one disk
+//! job at a time, and uses one timer regardless of the number of logs.
 
 use std::collections::VecDeque;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::LogDir;
+use super::requested_scrub::Target;
+use crate::log::repair::RebuildIndexes;
 use crate::runtime::clock::Clock;
 use crate::runtime::disk_threads::JobFailure;
+use milena_storage::log_dir::restore_identity;
+use milena_storage::quorum_log::find_damage;
 use milena_storage::scrub::{
     DamagedRanges, ScrubProgress, read_scrub_progress, write_damaged_ranges, write_scrub_progress,
 };
-use milena_storage::{Inspection, LogReader, StorageError, Suspect, Verdict};
+use milena_storage::{LogReader, StorageError, Suspect, Verdict};
 use milena_telemetry::metrics::Metrics;
+use milena_telemetry::problems::Alarm;
+use milena_wire::model::health::{Kind, Problem, Severity};
 use milena_wire::model::{Moment, Offset, Timestamp, TopicPartition};
 
 /// The minimum time before the same suspect is inspected again.
@@ -54,6 +61,16 @@ pub struct Scrubber {
     recent: VecDeque<(Suspect, Moment)>,
     /// The contents of the file that lists corrupt ranges.
     written: DamagedRanges,
+    /// The directory of the metadata log, which one scrubber of a node verifies.
+    metadata_log: Option<(PathBuf, Alarm)>,
+}
+
+/// The reason for an inspection, from the most urgent.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Cause {
+    Suspect,
+    Request,
+    Round,
 }
 
 /// The state of the current or the most recent round.
@@ -84,7 +101,13 @@ impl Scrubber {
             not_before,
             recent: VecDeque::new(),
             written,
+            metadata_log: None,
         }
+    }
+
+    /// Adds the metadata log in `directory` to each round.
+    pub fn add_metadata_log(&mut self, directory: PathBuf) {
+        self.metadata_log = Some((directory, self.metrics.problems.alarm()));
     }
 
     /// Runs until the future is dropped, the directory fails or the disk threads stop.
@@ -96,13 +119,13 @@ impl Scrubber {
     async fn work(&mut self) -> Result<(), JobFailure> {
         let mut round = self.resume().await?;
         loop {
-            while let Some((suspect, again)) = self.dir.logs.suspects().take() {
-                self.inspect_suspect(suspect, again).await?;
-            }
+            self.interrupt(Cause::Round).await?;
             if self.dir.device.is_offline() {
                 return Ok(());
             }
             if let Some(wait) = self.wait_before(&mut round) {
+                // Readers find damage too, and retention removes it.
+                self.save_damages().await?;
                 let suspects = Arc::clone(self.dir.logs.suspects());
                 tokio::select! {
                     biased;
@@ -113,8 +136,7 @@ impl Scrubber {
             }
             match self.next_segment(&mut round) {
                 Next::Segment(log, segment) => {
-                    self.inspect(&log, segment, self.settings.bytes_per_second)
-                        .await?;
+                    self.inspect(&log, segment, Cause::Round).await?;
                 }
                 Next::KeepSearching => tokio::task::yield_now().await,
                 Next::RoundOver => self.end_round(&mut round).await?,
@@ -183,18 +205,19 @@ impl Scrubber {
         if let Some((name, segment)) = round.segment.take() {
             let log = self.dir.logs.reader_of(&name);
             let next = log.and_then(|log| {
-                let next = log.rolled_segment_behind(Some(segment))?;
+                let next = log.segment_behind(Some(segment))?;
                 Some((log, next))
             });
             if let Some((log, segment)) = next {
                 round.segment = Some((name, segment));
                 return Next::Segment(log, segment);
             }
+            self.check_gaps(&name);
             round.progress.done_with = Some(name);
         }
         let behind = round.progress.done_with.as_ref();
         let search = self.dir.logs.find_after(behind, LOGS_A_TURN, |log| {
-            log.rolled_segment_behind(None)
+            log.segment_behind(None)
                 .map(|segment| (log.clone(), segment))
         });
         match (search.found, search.last) {
@@ -215,6 +238,7 @@ impl Scrubber {
         round.in_progress = false;
         round.progress.done_with = None;
         self.save_progress(round, true).await?;
+        self.verify_metadata().await?;
         self.save_damages().await
     }
 
@@ -230,57 +254,150 @@ impl Scrubber {
             self.recent.pop_front();
         }
         self.recent.push_back((suspect, now));
-        self.inspect(&log, segment, 0).await
+        self.inspect(&log, segment, Cause::Suspect).await.map(drop)
     }
 
-    /// Verifies one segment at up to `bytes_per_second`, or unthrottled if that is zero.
+    /// Does the work that is more urgent than `current`.
+    async fn interrupt(&mut self, current: Cause) -> Result<(), JobFailure> {
+        while current != Cause::Suspect
+            && let Some((suspect, again)) = self.dir.logs.suspects().take()
+        {
+            self.inspect_suspect(suspect, again).await?;
+            self.save_damages().await?;
+        }
+        while current == Cause::Round
+            && let Some(target) = self.dir.requested_scrub.next()
+        {
+            let findings = match target {
+                Target::Metadata => Vec::from_iter(self.verify_metadata().await?),
+                Target::Partition(name) => self.verify_partition(&name).await?,
+            };
+            for finding in findings {
+                self.dir.requested_scrub.note_finding(finding);
+            }
+        }
+        Ok(())
+    }
+
+    /// Inspects all segments of a partition, and returns the findings.
+    async fn verify_partition(&mut self, name: &TopicPartition) -> Result<Vec<String>, JobFailure> {
+        let Some(log) = self.dir.logs.reader_of(name) else {
+            return Ok(vec![format!("{name} has been moved or deleted")]);
+        };
+        let end = log.log_end_offset();
+        let mut findings = Vec::new();
+        let mut last = None;
+        while let Some(segment) = log.segment_behind(last).filter(|it| *it < end) {
+            let found = self.inspect(&log, segment, Cause::Request).await?;
+            findings.extend(found.iter().map(|it| format!("{name}: {it}")));
+            last = Some(segment);
+        }
+        self.check_gaps(name);
+        Ok(findings)
+    }
+
+    fn check_gaps(&self, name: &TopicPartition) {
+        let logs = &self.dir.logs;
+        if logs
+            .reader_of(name)
+            .is_some_and(|it| it.segments_count() > 1)
+        {
+            logs.request_gap_check(name, None);
+            logs.note_damaged();
+        }
+    }
+
+    async fn verify_metadata(&mut self) -> Result<Option<String>, JobFailure> {
+        let device = Arc::clone(&self.dir.device);
+        let restore = move || restore_identity(device.disk().as_ref(), device.path());
+        if let Err(error) = self.dir.device.threads().run(restore).await? {
+            log::warn!("the scrubber could not correct a flipped bit: {error}");
+        }
+        let Some((directory, alarm)) = &mut self.metadata_log else {
+            return Ok(None);
+        };
+        let disk = Arc::clone(self.dir.device.disk());
+        let directory = directory.clone();
+        let find = move || find_damage(&*disk, &directory, false).map(|it| it.to_string());
+        // A concurrent truncation can look like damage once.
+        let damage = self
+            .dir
+            .device
+            .threads()
+            .run(move || find().and_then(|_| find()))
+            .await?;
+        let advice = "restart this node while the other voters are online, and it copies the metadata from them; back up the only voter before you stop it";
+        let problem = |message| {
+            Problem::new(Severity::Warning, Kind::LogDamaged, message, advice).about("metadata")
+        };
+        alarm.set(damage.clone().map(problem));
+        Ok(damage)
+    }
+
+    /// Verifies one segment, starts its repair, and returns the findings.
     async fn inspect(
         &mut self,
         log: &LogReader,
         segment: Offset,
-        bytes_per_second: u64,
-    ) -> Result<(), JobFailure> {
+        cause: Cause,
+    ) -> Result<Vec<String>, JobFailure> {
+        let verdict = match self.read_segment(log, segment, cause).await? {
+            Ok(verdict) => verdict,
+            Err(error) => {
+                log::warn!("the scrubber could not read a segment: {error}");
+                return Ok(vec![error.to_string()]);
+            }
+        };
+        let damages = log.damages().into_iter().filter(|it| it.segment == segment);
+        let mut findings = Vec::from_iter(damages.map(|it| it.to_string()));
+        if log.has_suspect_index(segment) {
+            findings.push(format!("an index of segment {segment} is damaged"));
+            let logs = self.dir.logs.list();
+            for (_, open) in logs
+                .iter()
+                .filter(|it| it.1.reader.has_suspect_index(segment))
+            {
+                open.actor.do_send(RebuildIndexes);
+            }
+        }
+        if verdict == Verdict::Changed {
+            self.save_damages().await?;
+        }
+        Ok(findings)
+    }
+
+    async fn read_segment(
+        &mut self,
+        log: &LogReader,
+        segment: Offset,
+        cause: Cause,
+    ) -> Result<Result<Verdict, StorageError>, JobFailure> {
         let threads = self.dir.device.threads().clone();
         let reader = log.clone();
-        let begun = threads.run(move || reader.inspect(segment)).await?;
-        let mut inspection = match begun {
+        let mut inspection = match threads.run(move || reader.inspect(segment)).await? {
             Ok(Some(inspection)) => inspection,
-            Ok(None) => return Ok(()),
-            Err(error) => {
-                report(&error);
-                return Ok(());
-            }
+            other => return Ok(other.map(|_| Verdict::Outdated)),
         };
         loop {
             let before = inspection.bytes_read();
-            let job = move || {
-                let mut inspection = inspection;
-                inspection.step().map(|done| (inspection, done))
-            };
-            let (back, done): (Inspection, bool) = match threads.run(job).await? {
-                Ok(stepped) => stepped,
-                Err(error) => {
-                    report(&error);
-                    return Ok(());
-                }
-            };
-            inspection = back;
+            let stepped;
+            (stepped, inspection) = threads.run(move || (inspection.step(), inspection)).await?;
             let bytes = inspection.bytes_read().saturating_sub(before);
             self.metrics.scrubbed_bytes.inc_by(bytes);
-            let pause = bytes
-                .saturating_mul(1_000_000)
-                .checked_div(bytes_per_second);
-            if let Some(pause) = pause {
-                tokio::time::sleep(Duration::from_micros(pause)).await;
+            match cause {
+                Cause::Suspect => {}
+                Cause::Request => self.dir.requested_scrub.note_verified(bytes),
+                Cause::Round => {
+                    let micros =
+                        bytes.saturating_mul(1_000_000) / self.settings.bytes_per_second.max(1);
+                    tokio::time::sleep(Duration::from_micros(micros)).await;
+                }
             }
-            if done {
-                break;
+            Box::pin(self.interrupt(cause)).await?;
+            if !matches!(stepped, Ok(false)) {
+                return Ok(stepped.map(|_| inspection.conclude()));
             }
         }
-        if inspection.conclude() == Verdict::Changed {
-            self.save_damages().await?;
-        }
-        Ok(())
     }
 
     /// Persists the known corrupt ranges, so that the next run has them from the start.
@@ -319,10 +436,6 @@ impl Scrubber {
         }
         Ok(())
     }
-}
-
-fn report(error: &StorageError) {
-    log::warn!("the scrubber could not read a segment: {error}");
 }
 
 fn count(ranges: &DamagedRanges) -> i64 {

@@ -324,6 +324,7 @@ impl Opener<'_> {
             .as_ref()
             .and_then(|known| known.directory_id);
         if let Some(id) = known {
+            unless_full(log_dir::restore_identity(self.disk, path))?;
             return Ok(id);
         }
         let id = Uuid::from_random((self.random)());
@@ -351,9 +352,14 @@ fn take(
     lock: Arc<dyn DiskFile>,
 ) -> Result<OpenedDirectory, StorageError> {
     let clean_shutdown = log_dir::take_clean_shutdown(disk, path)?;
+    let mut is_damaged = false;
     let checkpoints = Checkpoints::read(disk, path, |error| {
-        log::warn!("{error}; recovery takes longer, nothing is lost");
+        log::warn!("{error}; it is rebuilt from the logs, and no record is lost");
+        is_damaged = true;
     })?;
+    if is_damaged {
+        unless_full(checkpoints.write(None, disk, path))?;
+    }
     let was_killed = clean_shutdown.is_none() && !is_new;
     let closed_logs = clean_shutdown
         .and_then(|clean| clean.closed_logs)

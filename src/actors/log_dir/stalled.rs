@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use milena_storage::log_dir::QUORUM_DIRECTORY;
+
 /// The directories that hang at the moment. Clones share the state.
 #[derive(Debug, Clone, Default)]
 pub struct StalledDirectories {
@@ -32,7 +34,10 @@ impl StalledDirectories {
 
     /// Whether the directory of the metadata log is stalled.
     pub fn includes_metadata(&self) -> bool {
-        self.paths().contains(&self.metadata)
+        let paths = self.paths();
+        !paths.is_empty()
+            && (paths.contains(&self.metadata)
+                || paths.contains(&self.metadata.join(QUORUM_DIRECTORY)))
     }
 
     /// Locks the set.

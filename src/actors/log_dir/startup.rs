@@ -148,7 +148,7 @@ impl Startup {
     }
 
     /// Whether startup has ended. A partition that is opened after that is new on this broker.
-    pub(crate) fn has_ended(&self) -> bool {
+    pub fn has_ended(&self) -> bool {
         self.has_ended.load(Ordering::Acquire)
     }
 

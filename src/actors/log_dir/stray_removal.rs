@@ -11,10 +11,11 @@ use std::sync::Arc;
 use super::LogDir;
 use super::assignment::{LogDirs, partition_named};
 use super::loader::data_loss::has_segments;
+use super::strays::delete_partition;
 use milena_metadata::Image;
 use milena_storage::StorageError;
 use milena_storage::log_dir::truncated;
-use milena_storage::log_dir::{self, DirectoryRole, PartitionDirectory, rename_partition};
+use milena_storage::log_dir::{self, DirectoryRole, PartitionDirectory};
 use milena_wire::model::health::StrayDirectory;
 use milena_wire::model::{BrokerId, Uuid};
 
@@ -107,16 +108,12 @@ impl LogDirs {
             if !entry.is_some_and(|entry| entry.is_directory) {
                 return Ok(false);
             }
-            // After a crash, a new topic with this name must not find a part of the old log.
-            let name = if is_set_aside {
-                name
+            if is_set_aside {
+                disk.remove_dir_all(&parent.join(name))?;
             } else {
-                let role = DirectoryRole::Deleted;
-                let name = rename_partition(disk, parent, &name, &renamed, role, unique)?;
-                disk.sync_dir(parent)?;
-                name
-            };
-            disk.remove_dir_all(&parent.join(name)).map(|()| true)
+                delete_partition(&device, &renamed, unique)?;
+            }
+            Ok(true)
         };
         let removed = dir.device.run(remove).await;
         if !is_set_aside && matches!(removed, Ok(true)) {
@@ -174,7 +171,9 @@ fn list(
         found.push((path, reason));
     }
     for records in truncated::list(disk, dir.device.path())? {
-        let reason = if records.is_committed {
+        let reason = if records.damaged.is_some() {
+            StrayDirectory::DAMAGED_COPY
+        } else if records.is_committed {
             StrayDirectory::COMMITTED_RECORDS
         } else {
             "truncated records that were not known to be committed, or have probably expired"

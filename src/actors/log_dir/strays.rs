@@ -13,7 +13,9 @@ use crate::log::device::Device;
 use crate::runtime::disk_threads::DiskThreads;
 use milena_metadata::Image;
 use milena_storage::StorageError;
-use milena_storage::log_dir::{DirectoryRole, current_directory_name, rename_partition};
+use milena_storage::log_dir::{
+    DirectoryRole, current_directory_name, rename_partition, retire_partition,
+};
 use milena_storage::partition_metadata::read_partition_metadata;
 use milena_wire::model::{BrokerId, TopicId, TopicPartition, Uuid};
 
@@ -53,10 +55,12 @@ impl LogDirs {
     }
 
     /// Forgets an offline partition that is no longer assigned. Its logs without a topic id are set
-    /// aside first, because a new topic of that name could not tell them from its own.
+    /// aside first, because a new topic of that name could not tell them from its own. Those
+    /// of a `deleted` topic are removed.
     pub(crate) fn forget_offline(
         self: &Arc<Self>,
         name: TopicPartition,
+        deleted: Option<TopicId>,
         random: &dyn Fn() -> [u8; 16],
     ) {
         let Some(location) = self.take_offline(&name) else {
@@ -69,9 +73,12 @@ impl LogDirs {
         let unique = Uuid::from_random(random());
         let threads = location.dir.device.threads().clone();
         run_in_background(threads, move || {
+            let deleted = BTreeSet::from_iter(deleted);
             let copies = location.duplicates.iter().chain([&location.dir]);
             for dir in copies.filter(|dir| !dir.device.is_offline()) {
-                if let Err(error) = set_aside_if_unidentified(&dir.device, &name, unique) {
+                if let Ok(true) = delete_if_among(&dir.device, &name, &deleted, unique) {
+                    dir.logs.disown(&name);
+                } else if let Err(error) = set_aside_if_unidentified(&dir.device, &name, unique) {
                     log::warn!(
                         "{name} is no longer assigned to this broker, but its log could not be set aside: {error}"
                     );
@@ -115,7 +122,11 @@ fn run_in_background(threads: DiskThreads, job: impl FnOnce() + Send + 'static) 
 }
 
 /// Renames a partition's directory to `-stray`, and returns its new name. Blocks.
-fn set_aside(device: &Device, name: &TopicPartition, unique: Uuid) -> Result<String, StorageError> {
+pub(super) fn set_aside(
+    device: &Device,
+    name: &TopicPartition,
+    unique: Uuid,
+) -> Result<String, StorageError> {
     let disk = device.disk().as_ref();
     let old = current_directory_name(name);
     let aside = rename_partition(
@@ -165,9 +176,18 @@ fn delete_if_among(
     if topic.is_none_or(|topic| !deleted.contains(&topic)) {
         return Ok(false);
     }
+    delete_partition(device, name, unique).map(|()| true)
+}
+
+/// Deletes the directory of a partition that is not open. Blocks.
+pub(super) fn delete_partition(
+    device: &Device,
+    name: &TopicPartition,
+    unique: Uuid,
+) -> Result<(), StorageError> {
+    let disk = device.disk().as_ref();
     // Rename first, so that the next start finishes the removal after a crash.
-    let renamed = rename_partition(disk, path, &old, name, DirectoryRole::Deleted, unique)?;
-    disk.sync_dir(path)?;
-    disk.remove_dir_all(&path.join(renamed))?;
-    Ok(true)
+    let renamed = retire_partition(disk, device.path(), name, unique)?;
+    disk.sync_dir(device.path())?;
+    renamed.map_or(Ok(()), |path| disk.remove_dir_all(&path))
 }

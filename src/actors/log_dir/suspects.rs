@@ -32,6 +32,11 @@ impl Suspects {
         self.noticed.notified().await;
     }
 
+    /// Wakes the scrubber for other work.
+    pub(crate) fn wake(&self) {
+        self.noticed.notify_one();
+    }
+
     /// Removes the next segment, with the flag that forces its inspection.
     pub(crate) fn take(&self) -> Option<(Suspect, bool)> {
         self.queue().pop_front()

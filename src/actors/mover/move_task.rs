@@ -18,6 +18,7 @@ use tokio::sync::Semaphore;
 
 use super::switch::{DescribeCopy, NotSwitched, Switch};
 use crate::log::LogActor;
+use crate::log::free_space::Writer;
 use crate::log_dir::LogDir;
 use crate::log_dir::assignment::LogDirs;
 use crate::log_dir::reporter::Assign;
@@ -257,8 +258,13 @@ impl Move {
         };
         let bytes = chunk.bytes.len();
         self.context.throttle.record(bytes);
+        let device = Arc::clone(&self.to.device);
         let written = self.on_target(move || {
-            let written = write(&mut copy, &chunk, now);
+            let admitted = device
+                .space()
+                .admit(|| Writer::Producer, bytes)
+                .map_err(CopyError::from);
+            let written = admitted.and_then(|()| write(&mut copy, &chunk, now));
             (copy, written)
         });
         let (next, written) = written.await?;
@@ -349,6 +355,16 @@ impl Move {
         }
         if self.from.device.is_offline() || self.to.device.is_offline() {
             return Err(Halt::Ended("a log directory has failed"));
+        }
+        if self
+            .from
+            .logs
+            .open_log(&self.name)
+            .is_some_and(|log| log.gauges.is_being_replaced())
+        {
+            return Err(Halt::Ended(
+                "the replica is damaged, and is being copied from its leader",
+            ));
         }
         Ok(())
     }

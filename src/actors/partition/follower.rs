@@ -114,7 +114,10 @@ impl PartitionActor {
     ) {
         probe::reach(Point::FollowerTruncated);
         let high_watermark = self.partition.high_watermark();
-        if end < high_watermark {
+        if end == Offset::ZERO && self.gauges.is_being_replaced() {
+            // The fetcher has not requested this truncation, and must read its position again.
+            self.report_log_start();
+        } else if end < high_watermark {
             log::warn!(
                 "data loss in {}: truncated to offset {end} to match the leader, below the high watermark {high_watermark}; check for an unclean leader election",
                 self.name

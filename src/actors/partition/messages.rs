@@ -116,6 +116,9 @@ pub enum ReadFailure {
     /// The offset is out of range, or the log cannot be read.
     #[error(transparent)]
     Log(#[from] ReadError),
+    /// The records are damaged here, but another replica can repair them or take over.
+    #[error("{0}; the records are being repaired")]
+    Repairing(Box<milena_storage::Damage>),
     /// A replica requested an offset that it must not copy, because it is in the remote tier.
     #[error("the offset has moved to tiered storage")]
     MovedToTier,

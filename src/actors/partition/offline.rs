@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 
 use super::messages::PartitionKey;
-use crate::log_dir::assignment::OfflineReason;
 use milena_metadata::Image;
+use milena_replication::log_location::OfflineReason;
 use milena_wire::model::{BrokerId, DirectoryId, TopicPartition};
 
 /// The maximum partitions named in one log line.

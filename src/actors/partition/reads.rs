@@ -27,7 +27,12 @@ impl Handler<Read> for PartitionActor {
     fn handle(&mut self, mut read: Read, ctx: &mut Context<Self>) {
         // Take the bounds before the read, because the log can grow at any moment.
         let ends = read.waker.is_some().then(|| self.ends());
-        let mut reply = self.read(&read);
+        let mut reply = self.read(&read).map_err(|failure| match failure {
+            ReadFailure::Log(ReadError::Damaged(damage)) if self.partition.has_others_in_sync() => {
+                ReadFailure::Repairing(damage)
+            }
+            other => other,
+        });
         if let Err(ReadFailure::Log(ReadError::OffsetOutOfRange {
             log_start_offset: local_start,
             log_end_offset,

@@ -69,6 +69,17 @@ impl Clock {
         Timestamp(millis(since_epoch).cast_signed())
     }
 
+    /// Returns the wall-clock time of the monotonic time zero. It changes when the wall clock
+    /// jumps.
+    pub fn origin(&self) -> Timestamp {
+        Timestamp(self.wall().0.saturating_sub_unsigned(self.now().0))
+    }
+
+    /// Returns the wall-clock time without the jumps since [`Clock::origin`] returned `origin`.
+    pub fn wall_from(&self, origin: Timestamp) -> Timestamp {
+        Timestamp(origin.0.saturating_add_unsigned(self.now().0))
+    }
+
     /// Returns the time left until `at`, or zero if it has passed.
     pub fn until(&self, at: Moment) -> Duration {
         at.since(self.now())

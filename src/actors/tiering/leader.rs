@@ -224,7 +224,11 @@ impl Leader {
             self.publish_oldest_pending(remote.resume_offset().max(local.start))
                 .await;
         }
-        let now = replica.tiering.clock.wall();
+        let confirmed = replica.tiering.hold.confirmed_time(replica.tiering.clock);
+        if confirmed.is_none() && !was_held {
+            settings.retention.ms = None;
+        }
+        let now = confirmed.unwrap_or_else(|| replica.tiering.clock.wall());
         let change = match next_retention_step(&settings, &remote, &local, now) {
             None => None,
             Some(RetentionStep::Commit(change)) => Some(change),
@@ -483,6 +487,11 @@ impl Leader {
             tokio::time::sleep(self.read_grace.max(self.replica.tiering.delete_delay)).await;
             loop {
                 self.replica.tiering.hold.wait_for(false).await;
+                let tiering = &self.replica.tiering;
+                if tiering.hold.confirmed_time(tiering.clock).is_none() {
+                    tokio::time::sleep(tiering.interval).await;
+                    continue;
+                }
                 let result = self.note_loss(self.collect(&remote, sweep, undeleted).await);
                 let is_lost = result.as_ref().is_err_and(TieringError::is_lost);
                 if attempts.check(result).await.is_some() {

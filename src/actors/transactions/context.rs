@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::markers::{MarkerParts, Markers};
 use crate::coordinator::quota::EntryQuota;
 use crate::coordinator::shard_metadata::ShardMetadata;
+use crate::deletion_hold::DeletionHold;
 use crate::partition::host::PartitionRouter;
 use crate::partition::settings::SettingsSource;
 use crate::runtime::clock::Clock;
@@ -37,6 +38,8 @@ pub struct TransactionSettings {
     pub decompressed_bytes_max: usize,
     /// `milena.transactional.ids.max`, counted over all arbiters.
     pub quota: EntryQuota,
+    /// Tells whether ids may expire by the wall clock.
+    pub hold: DeletionHold,
     pub on_panic: OnPanic,
 }
 

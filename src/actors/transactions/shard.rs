@@ -30,7 +30,7 @@ use crate::partition::messages::HighWatermarkMoved;
 use crate::runtime::gather::Slot;
 use crate::runtime::panic_watch::PanicWatch;
 use milena_coordination::transaction::messages::{Reply, Request, Summary, TransactionError};
-use milena_wire::model::{Moment, Offset, TRANSACTION_STATE, Timestamp, shown};
+use milena_wire::model::{Moment, Offset, TRANSACTION_STATE, shown};
 use milena_wire::protocol::transaction_state::{Record, TransactionState, encode};
 use milena_wire::record::Codec;
 
@@ -280,6 +280,7 @@ impl TransactionShardActor {
             return;
         };
         entry.replay(&id, value, end);
+        entry.start_timer(&self.context);
         if entry.transaction.pending_markers().is_some() {
             self.hold(end, Held::Markers(Arc::clone(&id)), ctx);
         }
@@ -392,16 +393,15 @@ impl TransactionShardActor {
     fn sweep(
         &mut self,
         ctx: &mut Context<Self>,
-        step: impl Fn(&mut TransactionEntry, &Arc<str>, Timestamp) -> Option<Step>,
+        step: impl Fn(&mut TransactionEntry, &Arc<str>) -> Option<Step>,
     ) {
         if !self.log.is_serving() {
             return;
         }
-        let wall = self.context.clock.wall();
         let steps: Vec<Step> = self
             .ids
             .iter_mut()
-            .filter_map(|(id, entry)| step(entry, id, wall))
+            .filter_map(|(id, entry)| step(entry, id))
             .collect();
         for step in steps {
             self.store(step, ctx);
@@ -471,7 +471,8 @@ impl Shard for TransactionShardActor {
             transaction.handle_loaded(wall);
             let is_completing = transaction.pending_markers().is_some();
             let permit = quota.acquire_loaded(&id, quota_bytes(&id, transaction.value()));
-            let entry = TransactionEntry::new(transaction, loaded.end, permit, &decisions);
+            let mut entry = TransactionEntry::new(transaction, loaded.end, permit, &decisions);
+            entry.start_timer(&self.context);
             self.ids.insert(Arc::clone(&id), entry);
             // The previous coordinator may not have written all markers.
             if is_completing {
@@ -492,12 +493,20 @@ impl Actor for TransactionShardActor {
         let settings = &self.context.settings;
         ctx.run_interval(settings.time_out_interval, |shard, ctx| {
             shard.expire_held_replies();
-            shard.sweep(ctx, TransactionEntry::time_out);
+            let clock = shard.context.clock;
+            shard.sweep(ctx, |entry, id| entry.time_out(id, clock));
             shard.make_room(ctx);
         });
         let expiration = settings.expiration;
         ctx.run_interval(settings.expiry_interval, move |shard, ctx| {
-            shard.sweep(ctx, |entry, id, now| entry.expire(id, now, expiration));
+            if let Some(now) = shard
+                .context
+                .settings
+                .hold
+                .confirmed_time(shard.context.clock)
+            {
+                shard.sweep(ctx, |entry, id| entry.expire(id, now, expiration));
+            }
             shard.expire_compact(ctx);
         });
     }

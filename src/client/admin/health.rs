@@ -11,7 +11,9 @@ use crate::ClientError;
 use crate::cluster::Purpose;
 use milena_net::connector::{Connector, NODE_STATUS};
 use milena_wire::model::election::ElectionPlans;
-use milena_wire::model::health::{ClusterHealth, NodeVersions, StatusRequest, StrayDirectory};
+use milena_wire::model::health::{
+    ClusterHealth, NodeVersions, ScrubStatus, StatusRequest, StrayDirectory,
+};
 use milena_wire::model::{BrokerId, ErrorCode};
 use milena_wire::release;
 
@@ -67,13 +69,7 @@ impl Admin {
             for (host, port) in call.cluster().candidates() {
                 let connector = call.cluster().connector_to(Purpose::General, &host, port);
                 result = send(&connector, &StatusRequest::Versions, VERSIONS_TIMEOUT).await;
-                if let Err(ClientError::Refused {
-                    code: ErrorCode::InvalidRequest,
-                    ..
-                }) = result
-                {
-                    result = Err(node_request::unsupported());
-                }
+                result = result.map_err(unknown_request);
                 if result.is_ok() || call.timeout().is_zero() {
                     break;
                 }
@@ -137,6 +133,28 @@ impl Admin {
         })
     }
 
+    /// Returns the progress of a scrub on these brokers, or on all live ones. With `start`, they
+    /// first start one of those topics, or of all if it names none.
+    ///
+    /// # Errors
+    /// As [`Admin::list_stray_directories`].
+    #[doc(hidden)]
+    pub fn scrub(
+        &self,
+        brokers: Option<Vec<BrokerId>>,
+        start: Option<Vec<String>>,
+    ) -> impl Future<Output = Result<Each<BrokerId, ScrubStatus>, ClientError>> {
+        self.call(async move |call: Call| {
+            let live = call.brokers().await?;
+            let request = start.map_or(StatusRequest::ScrubStatus, StatusRequest::StartScrub);
+            let scrub = move |call, broker| {
+                let status = send_to(call, broker, request.clone());
+                async { status.await.map_err(unknown_request) }
+            };
+            Ok(call.each(brokers.unwrap_or(live), scrub).await)
+        })
+    }
+
     /// Permanently deletes a directory that [`Admin::list_stray_directories`] has returned.
     ///
     /// # Errors
@@ -165,6 +183,17 @@ async fn upgraded_view(call: &Call, earlier: &Connector) -> Option<ClusterHealth
     let connector = call.cluster().connector(upgraded).ok()?;
     let health = send::<ClusterHealth>(&connector, &StatusRequest::Health, HEALTH_TIMEOUT);
     health.await.ok().filter(|health| !health.is_stale)
+}
+
+/// An earlier release calls a request that it does not know invalid.
+fn unknown_request(error: ClientError) -> ClientError {
+    match error {
+        ClientError::Refused {
+            code: ErrorCode::InvalidRequest,
+            ..
+        } => node_request::unsupported(),
+        other => other,
+    }
 }
 
 async fn send_to<T: DeserializeOwned>(

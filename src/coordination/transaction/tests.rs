@@ -26,6 +26,13 @@ pub(super) struct Harness {
 }
 
 impl Harness {
+    fn time_out(&self) -> Option<TransactionValue> {
+        let left = self.transaction.time_left(self.now)?;
+        self.transaction
+            .time_out(self.now)
+            .filter(|_| left.is_zero())
+    }
+
     /// Replays a record after checking that it survives encoding and decoding.
     fn append(&mut self, value: Option<TransactionValue>) {
         let id = Arc::from("id");

@@ -155,16 +155,19 @@ fn directory_problem(broker: BrokerId, directory: &DirectoryStatus) -> Option<Pr
         DirectoryState::Full => (
             Severity::Critical,
             Kind::DiskFull,
-            "is full and rejects writes".to_owned(),
-            "free space or enlarge the disk; if it has space, the broker's log names the limit that was reached",
+            format!("is full and rejects writes{}", directory.forecast),
+            "shorten the retention, delete records or topics, or enlarge the disk; if it has more space than milena.disk.free.bytes.min, check its inodes and the broker's log",
         ),
         DirectoryState::Online => {
-            let percent = directory.used_percent();
-            let percent = percent.filter(|percent| *percent >= NEARLY_FULL_PERCENT)?;
+            let is_close = directory.forecast.is_filling
+                || directory.free_bytes / 2 < directory.free_bytes_min;
+            let percent = directory
+                .used_percent()
+                .filter(|it| is_close || *it >= NEARLY_FULL_PERCENT)?;
             (
                 Severity::Warning,
                 Kind::DiskNearlyFull,
-                format!("is on a disk that is {percent}% full"),
+                format!("is on a disk that is {percent}% full{}", directory.forecast),
                 "enlarge the disk, shorten the retention, move replicas, or remove the directories that `milena log-dirs --list-strays` shows",
             )
         }

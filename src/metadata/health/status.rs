@@ -4,13 +4,14 @@
 //! Brokers exchange [`BrokerStatus`] as JSON, so a release may add fields but must not rename any.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use crate::image::Image;
 use milena_wire::model::health::{Kind, Problem, Severity};
-use milena_wire::model::{BrokerId, Offset};
+use milena_wire::model::{BrokerId, Offset, Timestamp, shown};
 
 /// The state of the metadata quorum according to its leader.
 #[derive(Debug, Clone, Default)]
@@ -106,6 +107,8 @@ pub struct BrokerStatus {
     pub problems: Vec<Problem>,
     /// The result of its last periodic check, which can cover the whole cluster.
     pub recorded: Vec<Problem>,
+    /// Its wall-clock time. Releases before 0.3.0 send none.
+    pub time: Option<Timestamp>,
 }
 
 impl BrokerStatus {
@@ -125,8 +128,57 @@ pub struct DirectoryStatus {
     /// The size of its file system, or 0 if that is unknown.
     pub total_bytes: u64,
     pub free_bytes: u64,
+    /// The free space below which it rejects producers.
+    pub free_bytes_min: u64,
+    /// Its directory id, if it is online.
+    pub id: Option<String>,
+    pub forecast: Forecast,
     /// The number of truncations of committed records whose copies the directory has.
     pub committed_truncations: usize,
+}
+
+/// The growth of a directory whose disk is mostly used.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Forecast {
+    /// The time until it rejects producers, if its free space is shrinking.
+    pub seconds_left: Option<u64>,
+    /// Whether steady growth will fill it within hours.
+    pub is_filling: bool,
+    /// The topics that have recently grown most, with their growth in bytes.
+    pub topics: Vec<(String, u64)>,
+}
+
+/// Continues a sentence about the directory.
+impl fmt::Display for Forecast {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(seconds) = self.seconds_left {
+            let (count, unit) = match seconds {
+                ..120 => (seconds.max(2), "seconds"),
+                120..7_200 => (seconds / 60, "minutes"),
+                7_200..172_800 => (seconds / 3_600, "hours"),
+                _ => (seconds / 86_400, "days"),
+            };
+            write!(
+                f,
+                "; at the current rate, writes stop in about {count} {unit}"
+            )?;
+        }
+        for (index, (topic, bytes)) in self.topics.iter().enumerate() {
+            let before = if index == 0 {
+                "; growing fastest:"
+            } else {
+                ","
+            };
+            write!(
+                f,
+                "{before} {} (+{} MiB)",
+                shown(topic),
+                bytes.div_ceil(1 << 20)
+            )?;
+        }
+        Ok(())
+    }
 }
 
 impl DirectoryStatus {

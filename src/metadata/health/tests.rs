@@ -69,7 +69,7 @@ impl Cluster {
                 state: DirectoryState::Online,
                 total_bytes: 100,
                 free_bytes: 60,
-                committed_truncations: 0,
+                ..DirectoryStatus::default()
             }],
             replica: Some(ReplicaStatus {
                 has_failed: false,

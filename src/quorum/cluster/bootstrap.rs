@@ -214,6 +214,23 @@ pub async fn is_new(node: &QuorumNode) -> Result<bool, String> {
     }
 }
 
+/// Waits until another node leads the quorum. Returns `None` if this node knows no other one, or is
+/// rejected.
+pub async fn wait_for_other_leader(node: &QuorumNode) -> Option<BrokerId> {
+    let mut missing = MissingNodes::new("the metadata log is damaged; waiting for");
+    loop {
+        let round = contact_all(node, &mut missing).await.ok()?;
+        let leader = round
+            .peers
+            .iter()
+            .find_map(|peer| peer.leader.filter(|id| *id != node.id));
+        if leader.is_some() || round.is_complete && round.peers.is_empty() {
+            return leader;
+        }
+        missing.pause().await;
+    }
+}
+
 /// Probes the voters while the quorum has no leader, if a log line about them is due.
 pub(super) async fn look_for_voters(node: &QuorumNode, missing: &mut MissingNodes) {
     if !missing.is_due() {

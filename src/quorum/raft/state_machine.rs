@@ -144,11 +144,10 @@ impl RaftStateMachine<QuorumTypes> for StateMachine {
         let installed = self.disk.run(move |log| {
             let records = records_received(&snapshot)?;
             let snapshot = StateSnapshot::new(last, &members, records);
-            if save_snapshot(log, &snapshot)? {
-                Ok(snapshot)
-            } else {
-                Err(no_space())
-            }
+            let index = last.map_or(0, |last| last.index);
+            let bytes = snapshot.write()?;
+            log.with_reserve(|log| log.save_snapshot(index, &bytes))?;
+            Ok(snapshot)
         });
         let snapshot = installed.await?;
         self.state.install(&snapshot);

@@ -102,6 +102,7 @@ impl Disks {
     ) -> Result<Disks, StartError> {
         let disk = Arc::clone(&environment.disk);
         let random = &environment.random;
+        let shared = SharedLimits::new(config, cluster.is_none());
         let FoundDirectories {
             cluster: cluster_id,
             taken,
@@ -124,7 +125,6 @@ impl Disks {
         let unusable = log_unusable(unusable);
         let unclean = taken.iter().any(OpenedDirectory::may_lack_records);
         let last_epoch = taken.iter().filter_map(OpenedDirectory::last_epoch).min();
-        let shared = SharedLimits::new(config);
         let mut locks: Vec<_> = metadata_lock.into_iter().collect();
         let mut dirs = Vec::new();
         let mut copies = Vec::new();
@@ -320,12 +320,12 @@ struct SharedLimits {
 }
 
 impl SharedLimits {
-    fn new(config: &ServerConfig) -> SharedLimits {
+    fn new(config: &ServerConfig, is_alone: bool) -> SharedLimits {
         let tables = config.tables();
         let bytes: u64 =
             EffectiveConfig::of_file(&tables).read(key!("milena.producer.state.bytes.max"));
         SharedLimits {
-            hold: DeletionHold::at_start(&tables),
+            hold: DeletionHold::at_start(&tables, is_alone),
             open_files: Arc::new(OpenFiles::new(config.limits.open_files_max)),
             producer_memory: Arc::new(ProducerMemory::new(bytes)),
         }
@@ -367,12 +367,7 @@ fn start_directory(
         path: taken.path,
         disk,
         threads,
-        limits: LogDirLimits {
-            unflushed_bytes_max: config.engine.unflushed_bytes_max,
-            write_back_bytes: WRITE_BACK_BYTES,
-            cached_bytes: config.log_cache_bytes(),
-            truncated: truncated_retention(config),
-        },
+        limits: limits(config),
         open_files: shared.open_files,
         producer_memory: shared.producer_memory,
         hold: shared.hold,
@@ -385,6 +380,7 @@ fn start_directory(
         closed_logs: taken.closed_logs,
     };
     let dir = LogDir::new(parts, last_run);
+    dir.device.space().refresh();
     dir.startup.set_recovery_threads(recovery_threads);
     Ok(Arc::new(dir))
 }
@@ -411,17 +407,32 @@ fn start_dir_actor(
         bytes_per_second: config.engine.scrub_bytes_per_second,
         interval: Duration::from_millis(config.engine.scrub_interval_ms),
     };
-    let scrubber = Scrubber::new(Arc::clone(dir), pace, world.clock, metrics.clone());
+    let mut scrubber = Scrubber::new(Arc::clone(dir), pace, world.clock, metrics.clone());
+    if is_first {
+        scrubber.add_metadata_log(
+            config
+                .log_dirs
+                .absolute_metadata()
+                .join(log_dir::QUORUM_DIRECTORY),
+        );
+    }
     LogDirActor::new(Arc::clone(dir), intervals, world.clock)
         .scrubbing(scrubber)
         .start()
 }
 
-fn truncated_retention(config: &ServerConfig) -> TruncatedRetention {
+fn limits(config: &ServerConfig) -> LogDirLimits {
     let tables = config.tables();
     let file = EffectiveConfig::of_file(&tables);
-    TruncatedRetention {
-        ms: file.read(key!("milena.truncated.retention.ms")),
-        bytes: u64::try_from(file.read::<i64>(key!("milena.truncated.retention.bytes"))).ok(),
+    let unless_derived = |key| u64::try_from(file.read::<i64>(key)).ok();
+    LogDirLimits {
+        unflushed_bytes_max: config.engine.unflushed_bytes_max,
+        write_back_bytes: WRITE_BACK_BYTES,
+        cached_bytes: config.log_cache_bytes(),
+        truncated: TruncatedRetention {
+            ms: file.read(key!("milena.truncated.retention.ms")),
+            bytes: unless_derived(key!("milena.truncated.retention.bytes")),
+        },
+        free_bytes_min: unless_derived(key!("milena.disk.free.bytes.min")),
     }
 }

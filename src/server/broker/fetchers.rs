@@ -66,6 +66,8 @@ pub(super) fn start(
         cluster_id: parts.cluster_id.clone(),
         listener: Arc::clone(&parts.listener),
         image: Arc::clone(image),
+        router: router.clone(),
+        dirs: Arc::clone(&disks.log_dirs),
         network: Arc::clone(&parts.network),
         random: Arc::clone(&parts.random),
         timeout: parts.timeout,

@@ -14,6 +14,8 @@ use tokio::time::Instant;
 
 use super::connection_acceptor::AcceptorParts;
 use super::controller_listeners::Cluster;
+use super::disks::Disks;
+use super::metadata_log::{self, WaitGuard};
 use super::world::World;
 use super::{Environment, Fatal, StartError, fatal};
 use milena_actors::control_plane::{ControllerRequest, ControllerUnavailable};
@@ -39,8 +41,6 @@ use milena_quorum::raft::{
     QuorumParts, QuorumStatus, Shutdown, Subscribe,
 };
 use milena_settings::key;
-use milena_storage::log_dir::QUORUM_DIRECTORY;
-use milena_storage::quorum_log::QuorumLog;
 use milena_wire::model::BrokerId;
 
 /// The leader's heartbeat interval. Several can be lost before an election starts.
@@ -49,8 +49,6 @@ const HEARTBEAT: Duration = Duration::from_millis(200);
 const LEADER_TIMEOUT: Duration = Duration::from_millis(700);
 const SNAPSHOT_ENTRIES: u64 = 50_000;
 const KEPT_ENTRIES: u64 = 1_000;
-/// The segment size of the metadata log.
-const FILE_BYTES: u64 = 16 << 20;
 
 /// The most that one attempt counts towards the registration timeout. An attempt that takes longer
 /// may have included a pause of this process.
@@ -84,6 +82,7 @@ pub(super) struct Quorum {
     pub(super) began_empty: bool,
     sessions: SessionTimes,
     disk_thread: DiskThreads,
+    waits: WaitGuard,
 }
 
 impl Quorum {
@@ -93,13 +92,14 @@ impl Quorum {
         config: &ServerConfig,
         environment: &Environment,
         world: &World,
-        cluster: Option<Cluster>,
+        (cluster, disks): (Option<Cluster>, &Disks),
         metadata: Addr<MetadataActor>,
         fatal_tx: watch::Sender<Option<Fatal>>,
         on_panic: OnPanic,
     ) -> Result<Quorum, StartError> {
-        let directory = config.log_dirs.absolute_metadata().join(QUORUM_DIRECTORY);
-        let log = QuorumLog::open(Arc::clone(&environment.disk), directory, FILE_BYTES)?;
+        let directory = config.log_dirs.absolute_metadata();
+        let opened = metadata_log::open(&directory, environment, world, (cluster.as_ref(), disks));
+        let (log, waits) = opened.await?;
         let is_new_cluster = match &cluster {
             Some(cluster) => cluster.is_new(&log).await?,
             None => true,
@@ -107,10 +107,8 @@ impl Quorum {
         let is_short = log.is_short();
         let began_empty = log.next_index() == 0;
         let disk = environment.disk.as_ref();
-        let disk_thread = world
-            .threads
-            .start(disk, "milena-quorum", 1)
-            .map_err(StartError::Threads)?;
+        let disk_thread = world.threads.start(disk, "milena-quorum", 1);
+        let disk_thread = disk_thread.map_err(StartError::Threads)?;
         let quorum = QuorumActor::new(QuorumParts {
             config: quorum_config(config, cluster.as_ref(), is_new_cluster),
             log,
@@ -163,6 +161,7 @@ impl Quorum {
             began_empty,
             sessions,
             disk_thread,
+            waits,
         })
     }
 
@@ -330,6 +329,7 @@ impl Quorum {
 
     /// Stops the quorum after its pending writes are flushed.
     pub(super) async fn stop(&self) {
+        self.waits.end_waits();
         // If the actor is gone, it has already reported its failure.
         let _ = self.quorum.send(Shutdown).await;
         self.own.do_send(StopController);

@@ -260,6 +260,8 @@ impl Running {
             clock: world.clock,
             token_keys: Default::default(),
             directories: Default::default(),
+            disk_trends: Default::default(),
+            hold: self.disks.hold.clone(),
             registry: self.sites.registry_link.clone(),
             peers: Peers {
                 cluster_id: self.disks.cluster_id.clone(),

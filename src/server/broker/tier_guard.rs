@@ -17,12 +17,11 @@ use milena_metadata::{EffectiveConfig, Image};
 use milena_net::Shutdown;
 use milena_settings::key;
 use milena_storage::disk::Disk;
-use milena_storage::log_dir::USED_STORE_FILE;
+use milena_storage::own_file::OwnFile;
 use milena_telemetry::problems::Alarm;
 use milena_tier::{Tier, TierError, WriterWatch};
 use milena_wire::model::health::{Kind, Problem, Severity};
 
-const USED_STORE_BYTES_MAX: usize = 64 << 10;
 const RETRY_INTERVAL_MAX: Duration = Duration::from_secs(5);
 /// A failure that the next retry ends is no problem.
 const FAILURE_TIME_MAX: Duration = Duration::from_secs(8);
@@ -35,7 +34,7 @@ pub(super) struct TierGuard {
     watch: WriterWatch,
     image: Arc<ArcSwap<Image>>,
     disk: Arc<dyn Disk>,
-    used_store_path: PathBuf,
+    metadata_dir: PathBuf,
     /// `milena.tier.claim`.
     is_claim_forced: bool,
     alarm: Alarm,
@@ -57,7 +56,7 @@ impl TierGuard {
             tier,
             image: Arc::clone(&running.image),
             disk: Arc::clone(&environment.disk),
-            used_store_path: config.log_dirs.absolute_metadata().join(USED_STORE_FILE),
+            metadata_dir: config.log_dirs.absolute_metadata(),
             is_claim_forced: file.read(key!("milena.tier.claim")),
             alarm: environment.metrics.problems.alarm(),
         }
@@ -121,17 +120,18 @@ impl TierGuard {
     /// Checks the owner marker, or writes it into a new store, and remembers the store.
     async fn claim(&self) -> Result<(), TierError> {
         let location = self.tier.location();
-        let (disk, path) = (Arc::clone(&self.disk), self.used_store_path.clone());
-        let read = move || disk.read_file(&path, USED_STORE_BYTES_MAX);
+        let (disk, path) = (Arc::clone(&self.disk), self.metadata_dir.clone());
+        let read = move || OwnFile::TierStore.read(&*disk, &path);
         let used = self.tier.blocking().run(read).await?;
-        let is_known = used.is_ok_and(|used| used == location.as_bytes());
-        let is_new = !is_known && !has_manifests(&self.image.load());
+        let is_known = matches!(&used, Ok(Some(used)) if used == location.as_bytes());
+        // A damaged file may have named this store.
+        let is_new = used.is_ok() && !is_known && !has_manifests(&self.image.load());
         self.tier
             .check_marker(is_new || self.is_claim_forced)
             .await?;
         if !is_known {
-            let (disk, path) = (Arc::clone(&self.disk), self.used_store_path.clone());
-            let write = move || disk.write_file_atomically(&path, location.as_bytes());
+            let (disk, path) = (Arc::clone(&self.disk), self.metadata_dir.clone());
+            let write = move || OwnFile::TierStore.write(&*disk, &path, location.as_bytes());
             if let Err(error) = self.tier.blocking().run(write).await? {
                 log::warn!("cannot record which object store this node uses: {error}");
             }

@@ -26,7 +26,9 @@ pub(super) fn create(
     let file = EffectiveConfig::of_file(tables);
     if let Some(tier) = disks.tier.get() {
         let hold = disks.hold.clone();
-        tier.hold_deletion_while(Box::new(move || hold.is_held()));
+        tier.hold_deletion_while(Box::new(move || {
+            hold.is_held() || hold.confirmed_time(clock).is_none()
+        }));
     }
     let image = Arc::clone(image);
     let dynamic = tables.clone();

@@ -24,6 +24,7 @@ pub(super) fn begin(running: &Running, config: &ServerConfig, clock: Clock) {
         return;
     }
     let image = Arc::clone(&running.image);
+    let hold = running.disks.hold.clone();
     let shutdown = running.shutdown.clone();
     let controller = running.quorum.controller.clone();
     milena_net::spawn(async move {
@@ -33,7 +34,9 @@ pub(super) fn begin(running: &Running, config: &ServerConfig, clock: Clock) {
                 () = shutdown.begun() => return,
                 () = tokio::time::sleep(interval) => {}
             }
-            let now = clock.wall().0;
+            let Some(now) = hold.confirmed_time(clock).map(|it| it.0) else {
+                continue;
+            };
             let ids: Vec<String> = image
                 .load()
                 .security

@@ -115,6 +115,7 @@ fn settings(
     let metrics = environment.metrics.clone();
     TransactionSettings {
         broker: groups.broker,
+        hold: groups.hold.clone(),
         incarnation: groups.incarnation,
         topics: Arc::clone(&groups.topics),
         load_bytes: file.read(key!("transaction.state.log.load.buffer.size")),

@@ -11,13 +11,12 @@ use std::sync::Arc;
 use milena_coordination::share_state::truncation::UpgradeEpochs;
 use milena_metadata::{Image, MetadataRecord};
 use milena_quorum::raft::recovery::{RecoveryError, SurvivingLog};
-use milena_storage::StorageError;
 use milena_storage::disk::Disk;
-use milena_storage::log_dir::UPGRADE_EPOCHS_FILE;
+use milena_storage::own_file::OwnFile;
 use milena_wire::CollectTree as _;
 use milena_wire::model::{LeaderEpoch, SHARE_GROUP_STATE, TopicId, shown_path};
 
-const FILE_BYTES_MAX: usize = 64 << 20;
+const FILE: OwnFile = OwnFile::UpgradeEpochs;
 
 type Epochs = BTreeMap<TopicId, Vec<LeaderEpoch>>;
 
@@ -28,25 +27,24 @@ pub(super) fn load(
     directory: &Path,
     imported: &[MetadataRecord],
 ) -> UpgradeEpochs {
-    let path = directory.join(UPGRADE_EPOCHS_FILE);
-    let epochs = match read(disk.as_ref(), &path) {
-        Ok(epochs) => epochs,
-        Err(error) if error.is_not_found() => {
+    let epochs = match FILE.parse(disk.as_ref(), directory, decode) {
+        Ok(Some(epochs)) => epochs,
+        Ok(None) => {
             // The start of the quorum reports an unreadable metadata log.
             let Ok(epochs) = current_epochs(disk, directory, imported) else {
                 return UpgradeEpochs::default();
             };
-            if let Err(error) = disk.write_file_atomically(&path, encode(&epochs).as_bytes()) {
+            if let Err(error) = FILE.write(disk.as_ref(), directory, encode(&epochs).as_bytes()) {
                 log::warn!(
                     "cannot write {}: {error}; the next start tries again",
-                    shown_path(&path)
+                    shown_path(&FILE.path(directory))
                 );
             }
             epochs
         }
         Err(error) => {
             log::warn!(
-                "{error}; share groups of an earlier release may receive records again; empty the file to silence this warning, but do not delete it"
+                "{error}; share groups of an earlier release may receive records again; replace it with an empty file to silence this warning, but do not delete it"
             );
             Epochs::new()
         }
@@ -85,12 +83,9 @@ fn encode(epochs: &Epochs) -> String {
         .collect()
 }
 
-fn read(disk: &dyn Disk, path: &Path) -> Result<Epochs, StorageError> {
-    String::from_utf8_lossy(&disk.read_file(path, FILE_BYTES_MAX)?)
-        .lines()
-        .map(decode_line)
-        .collect::<Option<_>>()
-        .ok_or_else(|| StorageError::corrupt(path, "a line is not a topic id with leader epochs"))
+fn decode(text: &str) -> Result<Epochs, &'static str> {
+    let epochs = text.lines().map(decode_line).collect::<Option<_>>();
+    epochs.ok_or("a line is not a topic id with leader epochs")
 }
 
 fn decode_line(line: &str) -> Option<(TopicId, Vec<LeaderEpoch>)> {

@@ -125,11 +125,13 @@ impl ReadError {
                 ReadError::NotHere(Arc::clone(topic), partition)
             }
             ReadFailure::Log(LogReadError::Storage(error)) => error.into(),
-            ReadFailure::Log(LogReadError::Damaged(damage)) => ReadError::Damaged {
-                first_offset: damage.first_offset,
-                next_offset: damage.next_offset,
-                why: damage.to_string(),
-            },
+            ReadFailure::Log(LogReadError::Damaged(damage)) | ReadFailure::Repairing(damage) => {
+                ReadError::Damaged {
+                    first_offset: damage.first_offset,
+                    next_offset: damage.next_offset,
+                    why: damage.to_string(),
+                }
+            }
             ReadFailure::Log(LogReadError::OffsetOutOfRange {
                 offset,
                 log_start_offset,

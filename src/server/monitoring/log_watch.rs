@@ -55,7 +55,7 @@ impl LogWatch {
         for (name, log) in view.log_dirs.all().iter().flat_map(|dir| dir.logs.list()) {
             let waiting = led(&view, &image, &name).and_then(|it| waiting(it, &log));
             let is_hanging = log.gauges.hanging_transaction().is_some();
-            if waiting.is_some() || is_hanging || log.reader.damages_count() > 0 {
+            if waiting.is_some() || is_hanging {
                 let unchanged = before.get(&name).filter(|it| it.0 == waiting);
                 suspects.insert(name, unchanged.copied().unwrap_or((waiting, now)));
             }
@@ -87,9 +87,19 @@ impl LogWatch {
                 is_stalled.then(stalled),
                 led.and(log.gauges.hanging_transaction())
                     .map(|it| hanging(name, it)),
-                (log.reader.damages_count() > 0).then(|| damaged(led.is_some())),
             ];
             problems.extend(found.into_iter().flatten().map(|it| it.in_partition(name)));
+        }
+        let dirs = view
+            .log_dirs
+            .all()
+            .iter()
+            .filter(|it| it.device.metrics().damaged_ranges.get() > 0);
+        for name in dirs.flat_map(|dir| dir.logs.known_damages().into_keys()) {
+            let is_open = view.log_dirs.open_log(&name).is_some();
+            problems.extend(
+                is_open.then(|| damaged(led(&view, &image, &name).is_some()).in_partition(&name)),
+            );
         }
         problems
     }
@@ -150,7 +160,6 @@ fn damaged(is_leader: bool) -> Problem {
     } else {
         (Severity::Warning, "a follower's log has damaged records")
     };
-    let advice =
-        "start the other replicas, from which the broker repairs them; its log names the offsets";
+    let advice = "the broker repairs them if another replica is in sync, which can need space for a second copy; its log names the offsets";
     Problem::new(severity, Kind::LogDamaged, message.to_owned(), advice)
 }

@@ -61,6 +61,8 @@ pub(crate) enum Query {
     EndOffsets(String),
     /// Fills `status`, with the replica of a partition if one is given.
     Status(Option<(String, i32)>),
+    /// Fills `status`. The sender has a full disk, and needs its leaders to apply retention.
+    SpaceNeeded,
     /// Fills `logs`, in the order of the targets.
     Logs(Vec<Target>),
     /// Fills `next_records`, in the order of the targets.
@@ -177,6 +179,12 @@ impl Reporter {
         let mut report = Report::default();
         match query {
             Query::Status(partition) => report.status = self.own_status(&view, partition).await,
+            Query::SpaceNeeded => {
+                for dir in view.log_dirs.all() {
+                    dir.device.request_retention();
+                }
+                report.status = self.own_status(&view, None).await;
+            }
             Query::Logs(targets) => {
                 report.logs = targets.iter().map(|it| probe::log(&view, it)).collect()
             }
@@ -231,7 +239,7 @@ impl Reporter {
             Query::Group(group) => report.group = lag.groups.get(group.as_str()).cloned(),
             Query::EndOffsets(topic) => report.end_offsets = end_offsets(view, topic),
             // `compute` serves these without a thread.
-            Query::Status(_) | Query::Logs(_) | Query::NextRecords(_) => {}
+            Query::Status(_) | Query::SpaceNeeded | Query::Logs(_) | Query::NextRecords(_) => {}
         }
         report
     }

@@ -42,6 +42,10 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .at_least(-1)
         .doc("The size up to which a log directory keeps truncated records, in bytes. -1 is a tenth of its file system. Records that were not known to be committed are deleted first, and committed ones not within a day.")
         .deviates(MILENA_SPECIFIC),
+    long("milena.disk.free.bytes.min", "-1")
+        .at_least(-1)
+        .doc("The free space of a log directory below which producers are rejected, in bytes. Replication stops at half of it. Metadata, offset commits, transaction markers and deletion continue. -1 is 5 % of the file system, but at most 128 MiB. 0 lets records fill the disk.")
+        .deviates(MILENA_SPECIFIC),
     long("milena.unflushed.bytes.max", "1073741824")
         .at_least(1_048_576)
         .doc("The number of written but unflushed bytes per log directory up to which appends go directly to the page cache. Above it, appends are queued on the directory's disk threads. At half of it, the directory's file system is flushed. The default is lower if `milena.memory.bytes` is small.")
@@ -122,11 +126,11 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .deviates(MILENA_SPECIFIC),
     long("milena.scrub.max.bytes.per.second", "8388608")
         .at_least(0)
-        .doc("The read rate of the scrubber per log directory, in bytes per second. The scrubber verifies the checksums of closed segments to detect corruption while another replica still has the data, and does not fill the page cache. The default verifies 1 TB in a day and a half and uses a few percent of a hard disk's bandwidth. 0 disables scrubbing.")
+        .doc("The read rate of the scrubber per log directory, in bytes per second. The scrubber verifies the batches and indexes of all segments to detect corruption while another replica still has the data, and does not fill the page cache. The default verifies 1 TB in a day and a half and uses a few percent of a hard disk's bandwidth. 0 disables scrubbing.")
         .deviates(MILENA_SPECIFIC),
     long("milena.scrub.interval.ms", "604800000")
         .at_least(1)
-        .doc("The time between the starts of two scrub passes over all closed segments, in milliseconds. If a pass takes longer, the next one starts immediately. The default of one week follows file systems that scrub, and leaves the disk idle most of the time; keep it below the retention time.")
+        .doc("The time between the starts of two scrub passes over all segments, in milliseconds. If a pass takes longer, the next one starts immediately. The default of one week follows file systems that scrub, and leaves the disk idle most of the time; keep it below the retention time.")
         .deviates(MILENA_SPECIFIC),
     int("milena.shutdown.timeout.ms", "30000")
         .at_least(1)

@@ -18,6 +18,7 @@ use crate::segment::names::{FileKind, FileName, Stage};
 use crate::segment::scan::Located;
 use crate::time_index::TimeEntry;
 use crate::transaction_index::AbortedTransaction;
+use milena_wire::codec::digest;
 use milena_wire::model::{Offset, Timestamp};
 use milena_wire::record::BatchHeader;
 
@@ -206,6 +207,9 @@ impl SegmentWriter {
         ] {
             let file = self.files.create(kind)?;
             file.write_at(&[IoSlice::new(bytes)], 0)?;
+            if kind == FileKind::TransactionIndex {
+                file.set_checksum(digest(bytes));
+            }
             open.push((kind, file));
             pace.moved(bytes.len() as u64)?;
         }

@@ -13,7 +13,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use milena_platform::file as platform;
-use rustix::fs::{fstat, statvfs};
+use rustix::fs::{XattrFlags, fgetxattr, fremovexattr, fsetxattr, fstat, statvfs};
 use rustix::io::{Errno, pwritev};
 
 use super::recent_writes::RecentWrites;
@@ -23,6 +23,8 @@ use milena_wire::model::Timestamp;
 
 /// The distance between two bytes probed to estimate whether a range is in the page cache.
 const CACHE_PROBE_STEP: usize = 128 << 10;
+/// The extended attribute with the checksum of a small file.
+const CHECKSUM_ATTRIBUTE: &str = "user.milena.checksum";
 
 /// The local file system.
 #[derive(Debug, Clone, Copy, Default)]
@@ -233,6 +235,14 @@ impl Disk for SystemDisk {
         })
     }
 
+    fn inodes(&self, path: &Path) -> Option<Space> {
+        let stats = statvfs(path).ok().filter(|stats| stats.f_files > 0)?;
+        Some(Space {
+            free: stats.f_favail,
+            total: stats.f_files,
+        })
+    }
+
     fn lock(&self, path: &Path) -> Result<Option<Arc<dyn DiskFile>>, StorageError> {
         let file = with_context("open", path, open(path, OpenMode::Create))?;
         let is_locked = with_context("lock", path, directory_lock::try_lock(&file))?;
@@ -321,6 +331,20 @@ impl DiskFile for SystemFile {
         probes(position, length).all(|at| {
             platform::is_cached(&self.file, at).unwrap_or_else(|| self.recent_writes.contain(at))
         })
+    }
+
+    fn checksum(&self) -> Option<u64> {
+        let mut value = [0; 8];
+        let length = fgetxattr(&self.file, CHECKSUM_ATTRIBUTE, &mut value[..]).ok()?;
+        (length == value.len()).then_some(u64::from_be_bytes(value))
+    }
+
+    fn set_checksum(&self, checksum: u64) {
+        let value = checksum.to_be_bytes();
+        if fsetxattr(&self.file, CHECKSUM_ATTRIBUTE, &value, XattrFlags::empty()).is_err() {
+            // An earlier value would make the file look damaged.
+            let _ = fremovexattr(&self.file, CHECKSUM_ATTRIBUTE);
+        }
     }
 
     fn inode(&self) -> Option<(u64, u64)> {

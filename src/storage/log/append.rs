@@ -25,6 +25,8 @@ pub(super) const HEAD_SIZE: usize = 16;
 const RESERVED_FROM: u64 = 1 << 20;
 /// The maximum size of one preallocation.
 const RESERVED_STEP_MAX: u64 = 64 << 20;
+/// A preallocation must not take the last free space, which metadata and deletion need.
+const FREE_AFTER_RESERVATION_MIN: u64 = 1 << 30;
 /// The number of index entries buffered before they are written.
 const INDEX_ENTRIES_PENDING_MAX: usize = 32;
 
@@ -262,8 +264,11 @@ impl Log {
         if let Some(length) = reserve.filter(|length| *length > 0) {
             let from = active.allocated.max(position);
             active.allocated = from + length;
-            let allocated = log.allocate(from, length);
-            self.note_failure(allocated)?;
+            let space = self.shared.disk.space(&self.shared.directory);
+            if space.is_ok_and(|it| it.free >= length + FREE_AFTER_RESERVATION_MIN) {
+                let allocated = log.allocate(from, length);
+                self.note_failure(allocated)?;
+            }
         }
         Ok((log, position))
     }

@@ -146,7 +146,7 @@ impl Log {
     }
 
     /// Flushes the log synchronously. Returns `false` if no flush could be started.
-    fn flush_now(&mut self) -> Result<bool, StorageError> {
+    pub(super) fn flush_now(&mut self) -> Result<bool, StorageError> {
         let Some(job) = self.flush_job() else {
             self.refuse_if_poisoned()?;
             return Ok(false);
@@ -213,7 +213,16 @@ impl Cleaning {
             }
             let next = self.segments.get(at + 1);
             let next = next.map_or(end, |next| next.base_offset);
-            map_builder.until = map_builder.until.max(next + -1);
+            if map_builder.until >= next {
+                // With that offset, the batch would replace newer records of its keys.
+                return Err(CleaningError::Damaged {
+                    path: source.path(),
+                    position: info.size,
+                    offset: info.base_offset,
+                    detail: "its last batch claims an offset of the next segment".to_owned(),
+                });
+            }
+            map_builder.until = next + -1;
         }
         self.clean_until = map_builder.until + 1;
         stats.map_keys = map.keys() as u64;

@@ -2,6 +2,8 @@
 //!
 //! Readers never receive bytes from a known damaged range. The data before and after it is served.
 
+use std::ops::Range;
+
 use crate::recovery::RecoveryReport;
 use crate::scrub::damage::Damage;
 use milena_wire::model::Offset;
@@ -13,6 +15,8 @@ pub(super) struct Damages {
     /// The segment and position of each range that recovery skipped. Producer and transaction state
     /// lacks their batches.
     unread: Vec<(Offset, u64)>,
+    /// The offsets from whose unverified headers the producer state may have been rebuilt.
+    pub(super) replayed: Range<Offset>,
     /// Segments reported as suspect before a `DamageWatch` was registered.
     pub(super) suspected: Vec<Offset>,
 }
@@ -41,7 +45,15 @@ impl Damages {
         Damages {
             unread: ranges.iter().map(|r| (r.segment, r.position)).collect(),
             ranges,
+            replayed: Range::default(),
             suspected: report.suspects.clone(),
+        }
+    }
+
+    /// Records the offsets that a recovery may have replayed.
+    pub(super) fn note_replay(&mut self, report: &RecoveryReport, offsets: Range<Offset>) {
+        if report.batches_replayed > 0 {
+            self.replayed = offsets;
         }
     }
 

@@ -1,12 +1,14 @@
 //! Decides which reads an arbiter may do itself, and defers the others to a thread that may wait.
 //!
 //! Asking the kernel whether a range is cached makes the asking thread read ahead, so age decides:
-//! records that were appended within the last moments count as cached. Invariant: a deferred read
-//! returns nothing from a log that was truncated after the read was deferred.
+//! records that were appended within the last moments count as cached. All others are verified.
+//! Invariant: a deferred read returns nothing from a log that was truncated after the read was
+//! deferred.
 
 use milena_wire::model::{Offset, Timestamp};
 
 use super::reader::{LogReader, ReadError, bytes_in_tail, empty_plan};
+use crate::StorageError;
 use crate::read_plan::ReadPlan;
 
 /// The largest older range at the end of a log for which the kernel is asked. It spares consumers
@@ -52,6 +54,9 @@ impl LogReader {
         if from >= upper {
             return Ok((estimate, None));
         }
+        if let Some(damage) = view.damages.ranges.iter().find(|it| it.holds(from)) {
+            return Err(ReadError::Damaged(Box::new(damage.clone())));
+        }
         // A plan keeps its file open, and the caller limits how many deferred reads it runs.
         let may_plan = !shared.handles.are_scarce();
         if may_plan && view.tail.fresh.contain(from, now) || !shared.disk.waits() {
@@ -62,11 +67,15 @@ impl LogReader {
         let generation = view.inspection_generation;
         drop(view);
         let is_small = in_tail.is_some_and(|bytes| bytes <= PROBED_BYTES_MAX);
-        if may_plan && is_small && shared.handles.count() > 0 {
-            let plan = plan(false)?;
-            if plan.is_in_memory() {
-                return Ok((ReadPlan { warm: true, ..plan }, None));
-            }
+        // After an error, the deferred read locates the damage.
+        if may_plan
+            && is_small
+            && shared.handles.count() > 0
+            && let Ok(plan) = plan(false)
+            && plan.is_in_memory()
+            && let Ok(plan) = self.pinned().verify(plan, from)
+        {
+            return Ok((ReadPlan { warm: true, ..plan }, None));
         }
         let known = in_tail.and_then(|bytes| usize::try_from(bytes).ok());
         estimate.available = known.unwrap_or(usize::MAX).min(bytes_max).max(1);
@@ -89,23 +98,27 @@ impl DeferredRead {
         (&self.reader, self.from)
     }
 
-    /// Plans the read and loads its range into the page cache. Blocks. Returns `None` if the log
-    /// has changed, so that the partition must be asked again.
+    /// Plans and verifies the read, which loads it into the page cache. Blocks. Returns `None` if
+    /// the log has changed or new damage is found, so that the partition must be asked again.
     ///
     /// # Errors
     /// If the next batch is damaged, or a file cannot be read.
     pub fn run(&self) -> Result<Option<ReadPlan>, ReadError> {
         let reader = &self.reader;
-        let planned = reader.plan(self.from, self.bytes_max, self.bound, self.min_one_batch);
-        let loaded = planned.and_then(|plan| {
-            plan.warm_up()?;
-            Ok(ReadPlan { warm: true, ..plan })
-        });
+        let known = reader.damages_count();
+        let loaded =
+            reader.plan_verified(self.from, self.bytes_max, self.bound, self.min_one_batch);
         let has_changed =
             reader.has_moved() || reader.shared.view().inspection_generation != self.generation;
         match loaded {
             Err(ReadError::OffsetOutOfRange { .. }) => Ok(None),
             _ if has_changed => Ok(None),
+            Err(ReadError::Damaged(damage)) if damage.holds(self.from) => Ok(None),
+            Err(ReadError::Storage(StorageError::Corrupt { .. }))
+                if reader.damages_count() != known || reader.locate_damage(self.from)? =>
+            {
+                Ok(None)
+            }
             loaded => loaded.map(Some),
         }
     }

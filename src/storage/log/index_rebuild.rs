@@ -1,17 +1,24 @@
 //! Rebuilds the indexes that readers have found to be inconsistent with their batches.
 //!
-//! Runs on a disk thread as part of the retention pass. It never truncates a segment: damaged
-//! batches are left to inspections and readers.
+//! Runs on a disk thread after an inspection or a retention pass. It never truncates a segment:
+//! damaged batches are left to inspections and readers.
 
+use std::sync::Arc;
+
+use crate::ClosedLog;
 use crate::StorageError;
+use crate::producer_state::batches::replay_batch;
 use crate::recovery::{self, RecoveryContext};
+use crate::segment::names::{FileKind, FileName};
+use crate::segment::scan::BatchScan;
+use crate::transaction_index::TransactionIndex;
 use milena_wire::model::Offset;
 
 use super::{Log, unless_transient};
 
 impl Log {
     /// Rebuilds the suspect indexes of closed segments and returns the number of segments handled.
-    /// The active segment is skipped until it is closed.
+    /// Of the active segment, only the transaction index is rebuilt.
     ///
     /// # Errors
     /// Fails and poisons the log if a file cannot be read or written.
@@ -39,7 +46,78 @@ impl Log {
         self.rebuild_indexes()
     }
 
+    /// Rebuilds the transaction indexes that recovery has written, if they do not match their
+    /// checksums. A power loss causes that too. Also restores those lost since a clean shutdown.
+    pub(super) fn verify_recovered_transaction_indexes(
+        &self,
+        closed: Option<&ClosedLog>,
+    ) -> Result<(), StorageError> {
+        for base in closed.into_iter().flat_map(ClosedLog::with_aborts) {
+            if !self
+                .shared
+                .disk
+                .exists(&self.shared.path(base, FileKind::TransactionIndex))?
+            {
+                self.rebuild_transaction_index(base)?;
+            }
+        }
+        let written = self
+            .unflushed_files
+            .iter()
+            .filter_map(|it| FileName::parse(it));
+        for name in written.filter(|it| it.kind == FileKind::TransactionIndex) {
+            let path = self.shared.path(name.offset, name.kind);
+            if TransactionIndex::is_intact(&*self.shared.disk, &path)? == Some(false) {
+                self.rebuild_transaction_index(name.offset)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Replays a segment, and replaces its transaction index. If a batch is damaged, the index
+    /// stays as it is until that has been repaired.
+    pub(super) fn rebuild_transaction_index(
+        &self,
+        base_offset: Offset,
+    ) -> Result<(), StorageError> {
+        let size = {
+            let view = self.shared.view();
+            view.segments
+                .position_of(base_offset)
+                .map(|at| view.segments[at].size)
+        };
+        let Some(size) = size else { return Ok(()) };
+        let file = self.shared.handle(base_offset, FileKind::Log)?;
+        let mut states = self.reader().producers_at(base_offset)?;
+        let mut scan = BatchScan::new(Arc::clone(&file), base_offset, size);
+        let mut entries = Vec::new();
+        while let Some((located, _)) = scan.next()? {
+            entries.extend(replay_batch(&mut states, &located, &*file)?);
+        }
+        if scan.torn().is_some() {
+            self.shared.suspect(base_offset);
+            return Ok(());
+        }
+        let path = self.shared.path(base_offset, FileKind::TransactionIndex);
+        let disk = &*self.shared.disk;
+        let stored = TransactionIndex::read(disk, &path, base_offset);
+        if stored.is_ok_and(|it| it.unwrap_or_default() == entries)
+            && TransactionIndex::is_intact(disk, &path)? != Some(false)
+        {
+            return Ok(());
+        }
+        log::info!("rebuilding {} from its segment", path.display());
+        TransactionIndex::overwrite(disk, &path, &entries)?;
+        let mut view = self.shared.view();
+        if let Some(at) = view.segments.position_of(base_offset) {
+            view.segments.change(|all| all[at].has_aborted = true);
+        }
+        drop(view);
+        disk.sync_dir(&self.shared.directory)
+    }
+
     fn rebuild(&mut self, base_offset: Offset) -> Result<bool, StorageError> {
+        self.rebuild_transaction_index(base_offset)?;
         let segment = {
             let view = self.shared.view();
             let at = view.segments.position_of(base_offset);

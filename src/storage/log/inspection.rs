@@ -1,7 +1,7 @@
 //! Inspects a segment for damage and records the damaged ranges.
 //!
 //! Code that encounters an invalid batch requests an inspection with [`LogReader::suspect`], and
-//! the scrubber inspects all closed segments in turn. An inspection never modifies the file, so an
+//! the scrubber inspects all segments in turn. An inspection never modifies the file, so an
 //! operator can examine or restore it.
 
 use std::path::PathBuf;
@@ -10,12 +10,12 @@ use std::sync::Arc;
 use crate::StorageError;
 use crate::disk::OpenMode;
 use crate::scrub::damage::Damage;
-use crate::scrub::walk::{Extent, Gap, Step, Walk};
+use crate::scrub::walk::{Gap, Step, Walk};
 use crate::segment::SegmentInfo;
-use crate::segment::names::{FileKind, FileName};
+use crate::segment::names::FileKind;
 use milena_wire::model::Offset;
-use milena_wire::record::{batches, verify_crc};
 
+use super::index_check::IndexCheck;
 use super::shared::{DamageWatch, Suspect};
 use super::{Log, LogReader};
 
@@ -55,6 +55,8 @@ pub struct Inspection {
     is_active: bool,
     inspection_generation: u32,
     walk: Walk,
+    /// `None` if the indexes cannot be read now.
+    indexes: Option<IndexCheck>,
     found: Vec<Damage>,
 }
 
@@ -67,7 +69,11 @@ impl Inspection {
     pub fn step(&mut self) -> Result<bool, StorageError> {
         loop {
             match self.walk.next()? {
-                Step::Batch(_) => {}
+                Step::Batch(batch) => {
+                    if let Some(indexes) = &mut self.indexes {
+                        indexes.note(&batch, &**self.walk.file())?;
+                    }
+                }
                 Step::Gap(gap) => self.note(&gap),
                 Step::Pause => return Ok(false),
                 Step::End => return Ok(true),
@@ -108,6 +114,10 @@ impl Inspection {
         if !same || view.inspection_generation != self.inspection_generation {
             return Verdict::Outdated;
         }
+        if self.found.is_empty() && self.indexes.is_some_and(|it| !it.has_passed()) {
+            let why = format!("an index of {} is damaged", path.display());
+            self.reader.shared.suspects.note(base, &why);
+        }
         let known = view.damages.of(base).to_vec();
         if known == self.found {
             return Verdict::AsKnown;
@@ -122,7 +132,7 @@ impl Inspection {
 fn log_changes(path: &std::path::Path, known: &[Damage], found: &[Damage]) {
     for damage in found.iter().filter(|damage| !known.contains(damage)) {
         log::error!(
-            "{}: bytes {} to {} are damaged: {}; fetches of offsets from {} up to {} fail with CORRUPT_MESSAGE until the file is restored",
+            "{}: bytes {} to {} are damaged: {}; fetches of offsets from {} up to {} wait for the repair from another replica, or else fail with CORRUPT_MESSAGE",
             path.display(),
             damage.position,
             damage.end,
@@ -137,14 +147,28 @@ fn log_changes(path: &std::path::Path, known: &[Damage], found: &[Damage]) {
 }
 
 impl LogReader {
-    /// Returns the known damaged ranges, in log order.
+    /// Returns the known damaged ranges, in log order, without those of deleted records.
     pub fn damages(&self) -> Vec<Damage> {
-        self.shared.view().damages.ranges.clone()
+        let view = self.shared.view();
+        let start = view.log_start_offset;
+        let is_retained = |it: &&Damage| it.next_offset > start || it.first_offset >= start;
+        view.damages
+            .ranges
+            .iter()
+            .filter(is_retained)
+            .cloned()
+            .collect()
     }
 
     /// Returns the number of known damaged ranges.
     pub fn damages_count(&self) -> usize {
-        self.shared.view().damages.ranges.len()
+        self.damages().len()
+    }
+
+    /// Whether a segment waits for [`Log::rebuild_indexes`].
+    #[doc(hidden)]
+    pub fn has_suspect_index(&self, segment: Offset) -> bool {
+        self.shared.suspects.contains(segment)
     }
 
     /// Requests an inspection of the segment that covers `offset`. Can be called from any thread,
@@ -153,19 +177,24 @@ impl LogReader {
         self.shared.suspect(offset);
     }
 
-    /// Verifies the CRCs of up to `bytes_max` bytes from `from`, and requests an inspection if one
-    /// fails. Call this on a disk thread.
+    /// Verifies up to `bytes_max` bytes from `from`, and requests an inspection if a batch is
+    /// damaged. Call this on a disk thread.
     pub fn check(&self, from: Offset, bytes_max: usize) {
-        let chunk = self.chunk(from, bytes_max);
-        let damaged = chunk.is_ok_and(|chunk| {
-            batches(&chunk.bytes).any(|batch| !batch.is_ok_and(|(_, bytes)| verify_crc(bytes)))
-        });
-        if damaged {
-            self.suspect(from);
-        }
+        let _ = self.plan_verified(from, bytes_max, Offset(i64::MAX), true);
     }
 
-    /// Returns the base offset of the first closed segment after `behind`. Used by the scrubber.
+    /// Returns the base offset of the first segment after `behind` that has batches.
+    #[doc(hidden)]
+    pub fn segment_behind(&self, behind: Option<Offset>) -> Option<Offset> {
+        let view = self.shared.view();
+        let from = view
+            .segments
+            .partition_point(|it| Some(it.base_offset) <= behind);
+        let found = view.segments[from..].iter().find(|it| it.size > 0);
+        found.map(|it| it.base_offset)
+    }
+
+    /// Returns the base offset of the first closed segment after `behind`.
     pub fn rolled_segment_behind(&self, behind: Option<Offset>) -> Option<Offset> {
         let view = self.shared.view();
         let from = view
@@ -189,19 +218,18 @@ impl LogReader {
             else {
                 return Ok(None);
             };
-            let next = view.segments.get(at + 1).map(|next| next.base_offset);
-            let extent = Extent {
-                base_offset: segment,
-                length: info.size,
-                next: Some(next.unwrap_or(view.log_end_offset)),
-                epochs: view.epochs.clone(),
-            };
-            (*info, extent, next.is_none(), view.inspection_generation)
+            let is_active = at + 1 == view.segments.len();
+            (
+                *info,
+                view.extent(at),
+                is_active,
+                view.inspection_generation,
+            )
         };
-        let name = FileName::live(segment, FileKind::Log).to_string();
-        let path = self.shared.directory.join(name);
+        let path = self.shared.path(segment, FileKind::Log);
         // During a compaction swap, the path may still refer to the old segment.
         let pinned = self.shared.handles.pinned(segment, FileKind::Log);
+        let is_swapping = pinned.is_some();
         let opened = pinned.map_or_else(|| self.shared.disk.open(&path, OpenMode::Read), Ok);
         let file = match opened {
             Err(error) if error.is_not_found() => return Ok(None),
@@ -212,6 +240,8 @@ impl LogReader {
             info,
             is_active,
             inspection_generation,
+            indexes: IndexCheck::begin(self, &info, extent.next.filter(|_| is_active))
+                .filter(|_| !is_swapping),
             walk: Walk::new(file, extent),
             found: Vec::new(),
         }))

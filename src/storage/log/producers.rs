@@ -128,7 +128,13 @@ impl Log {
         let disk: Arc<dyn Disk> = Arc::clone(&self.shared.disk);
         let name = FileName::live(base_offset, FileKind::TransactionIndex).to_string();
         let path = self.shared.directory.join(name);
-        let mut index = TransactionIndex::open(&*disk, path, base_offset)?;
+        let mut index = match TransactionIndex::open(&*disk, path.clone(), base_offset) {
+            Err(StorageError::Corrupt { .. }) => {
+                self.rebuild_transaction_index(base_offset)?;
+                TransactionIndex::open(&*disk, path, base_offset)?
+            }
+            index => index?,
+        };
         // The removal of a partial entry must be flushed too.
         self.directory_dirty = true;
         self.note_unflushed(index.path());
@@ -144,6 +150,13 @@ impl Log {
     pub(super) fn write_snapshot(&mut self) -> Result<(), StorageError> {
         self.producers.set_end_offset(self.log_end_offset);
         let disk = Arc::clone(&self.shared.disk);
+        // Retention and the metadata log need the last inodes.
+        if disk
+            .inodes(self.directory())
+            .is_some_and(|it| it.free <= crate::reserve::FILES)
+        {
+            return Ok(());
+        }
         match write_snapshot(&*disk, &self.shared.directory, &self.producers, false) {
             Err(error) if error.is_passing() => {
                 log::warn!(

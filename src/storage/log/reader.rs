@@ -19,6 +19,7 @@ use crate::segment::search::{Boundary, SegmentSearch};
 use milena_wire::model::{LeaderEpoch, Offset};
 
 use super::damaged_ranges::IntactRange;
+use super::first_batch;
 use super::shared::SharedLog;
 use super::view::{RecentBatch, View};
 
@@ -280,6 +281,7 @@ impl LogReader {
                 warm,
             } => {
                 let log = self.shared.handle(segment, FileKind::Log)?;
+                plan.segment = segment;
                 fill(plan, log, &range, wanted, warm);
                 Ok(None)
             }
@@ -300,7 +302,11 @@ impl LogReader {
                     let path = search.log.path().to_owned();
                     return Err(StorageError::NotFound { path }.into());
                 }
-                let Some(first) = first_of(&search, begins, wanted.from)? else {
+                let first = first_of(&search, begins, wanted.from)?;
+                if first.is_none_or(|first| first.header.base_offset > wanted.from) {
+                    first_batch::confirm(&search, wanted.from, first, next)?;
+                }
+                let Some(first) = first else {
                     return match intact_range.ends_at {
                         Some(damage) => Err(ReadError::Damaged(damage)),
                         None => Ok(next),
@@ -317,6 +323,7 @@ impl LogReader {
                 }
                 drop(view);
                 fill(plan, search.log, &range, wanted, warm);
+                plan.segment = info.base_offset;
                 plan.complete = complete;
                 Ok(None)
             }
@@ -335,15 +342,9 @@ pub(super) fn empty_plan(view: &View, from: Offset) -> Result<ReadPlan, ReadErro
         });
     }
     Ok(ReadPlan {
-        range: None,
-        length: 0,
-        first_length: 0,
-        available: 0,
-        complete: false,
-        next_offset: from,
-        warm: true,
         log_start_offset,
         log_end_offset,
+        ..ReadPlan::empty(from)
     })
 }
 

@@ -1,16 +1,16 @@
 //! Repairs a damaged range with the identical bytes fetched from another replica.
 //!
 //! Called on a disk thread. Only known damaged ranges are overwritten, and only with valid batches
-//! that fill the range exactly. A range that recovery skipped is not repaired, because producer and
-//! transaction state was built without it.
+//! that fill the range exactly. A range that recovery skipped or misread is not repaired, because
+//! the producer and transaction state would stay wrong.
 
 use std::io::IoSlice;
 
 use crate::StorageError;
-use crate::disk::OpenMode;
+use crate::disk::{DiskFile, OpenMode};
 use crate::scrub::damage::Damage;
 use crate::segment::names::{FileKind, FileName};
-use milena_wire::record::{BatchHeader, batches, verify_crc};
+use milena_wire::record::{BatchHeader, HEADER_SIZE, batches, verify_crc};
 
 use super::{Log, LogReader, Suspect};
 
@@ -29,6 +29,15 @@ impl Log {
         let name = FileName::live(damage.segment, FileKind::Log).to_string();
         let path = self.directory().join(name);
         let file = self.shared.disk.open(&path, OpenMode::Write)?;
+        let was_replayed = self
+            .shared
+            .view()
+            .damages
+            .replayed
+            .contains(&damage.first_offset);
+        if was_replayed && !has_same_headers(&*file, damage.position, batches) {
+            return Ok(false);
+        }
         file.write_at(&[IoSlice::new(batches)], damage.position)?;
         file.sync_data()?;
         Ok(true)
@@ -43,6 +52,21 @@ impl LogReader {
             segment: damage.segment,
         }
     }
+}
+
+/// Whether the file has the headers and markers of `intact`, from which producer state follows.
+fn has_same_headers(file: &dyn DiskFile, mut position: u64, intact: &[u8]) -> bool {
+    batches(intact).flatten().all(|(header, batch)| {
+        let expected = if header.is_control() {
+            batch
+        } else {
+            &batch[..HEADER_SIZE]
+        };
+        let mut found = vec![0; expected.len()];
+        let read = file.read_exact_at(&mut found, position);
+        position += batch.len() as u64;
+        read.is_ok() && found == expected
+    })
 }
 
 /// Returns whether `bytes` are valid, ordered batches that match the range's size and offsets.

@@ -28,6 +28,15 @@ pub(super) struct Retention {
     pub(super) is_local: bool,
 }
 
+/// The limits that a retention pass applies. It always deletes the segments below the log start.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[doc(hidden)]
+pub enum Expiry {
+    None,
+    Size,
+    SizeAndAge,
+}
+
 /// The reason why a segment was deleted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DeletionReason {
@@ -145,13 +154,36 @@ impl Log {
         now: Timestamp,
         high_watermark: Offset,
     ) -> Result<Vec<DeletedFiles>, StorageError> {
-        let deletes = self.config.deletes;
-        let retention = Retention {
-            ms: self.config.retention_ms.filter(|_| deletes),
-            bytes: self.config.retention_bytes.filter(|_| deletes),
+        self.delete_expired(now, high_watermark, Expiry::SizeAndAge)
+    }
+
+    /// Like [`Self::delete_retained`], with only some of the topic's limits.
+    #[doc(hidden)]
+    pub fn delete_expired(
+        &mut self,
+        now: Timestamp,
+        high_watermark: Offset,
+        expiry: Expiry,
+    ) -> Result<Vec<DeletedFiles>, StorageError> {
+        self.delete_below(high_watermark, self.retention(expiry), now)
+    }
+
+    pub(super) fn retention(&self, expiry: Expiry) -> Retention {
+        let applies = self.config.deletes && expiry != Expiry::None;
+        Retention {
+            ms: self
+                .config
+                .retention_ms
+                .filter(|_| applies && expiry == Expiry::SizeAndAge),
+            bytes: self.config.retention_bytes.filter(|_| applies),
             is_local: false,
-        };
-        self.delete_below(high_watermark, retention, now)
+        }
+    }
+
+    /// Whether the last retention pass has left segments that are due, usually for lack of space.
+    #[doc(hidden)]
+    pub fn is_deletion_blocked(&self) -> bool {
+        self.is_deletion_blocked
     }
 
     /// Deletes the segments that end at or below `limit`, and exceed `retention` or are below the
@@ -164,7 +196,9 @@ impl Log {
     ) -> Result<Vec<DeletedFiles>, StorageError> {
         self.refuse_if_poisoned()?;
         let mut due = self.due_for_deletion(limit, retention, now)?;
-        let all = due.len() == self.segments();
+        let due_count = due.len();
+        self.is_deletion_blocked = due_count > 0;
+        let all = due_count == self.segments();
         if all && !due.is_empty() {
             // The log needs an active segment, so roll before deleting the last one.
             let rolled = self.roll(now);
@@ -212,6 +246,7 @@ impl Log {
                 }
             }
         }
+        self.is_deletion_blocked = deleted.len() < due_count;
         if !deleted.is_empty() && self.epochs_changed {
             // A full disk must not block deletion. The next append writes the checkpoint.
             let written = self.write_epochs();
@@ -292,12 +327,13 @@ impl Log {
             if empty_last || end > limit {
                 break;
             }
-            let below_start = next.is_some_and(|next| next <= log_start_offset);
-            let reason = if below_start {
+            let reason = if end <= log_start_offset {
                 DeletionReason::StartOffset
             } else if excess > 0 && excess >= segment.size {
                 DeletionReason::Size
-            } else if self.is_expired(&segment, retention, now)? {
+            } else if self.is_expired(&segment, retention, now)?
+                && (next.is_none() || self.reader().confirms_max_timestamp(&segment)?)
+            {
                 DeletionReason::Time
             } else {
                 break;

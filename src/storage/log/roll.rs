@@ -5,6 +5,7 @@ use std::sync::Arc;
 use crate::disk::OpenMode;
 use crate::index_file::IndexEntry;
 use crate::offset_index::OffsetEntry;
+use crate::own_file::OwnFile;
 use crate::partition_metadata::{PARTITION_METADATA, partition_metadata_to_text};
 use crate::segment::SegmentInfo;
 use crate::segment::names::{FileKind, FileName};
@@ -112,8 +113,8 @@ impl Log {
             let (_, closed) = view.segments.split_last().unzip();
             segment_times::encode(closed.unwrap_or_default())
         };
-        let path = self.directory().join(segment_times::SEGMENT_TIMES_FILE);
-        let written = bytes.map(|bytes| self.replace_file(&path, &bytes));
+        let disk = &*self.shared.disk;
+        let written = bytes.map(|it| OwnFile::SegmentTimes.write(disk, self.directory(), &it));
         // A failure only slows down the next startup after a crash.
         if let Some(Err(error)) = written {
             log::warn!("cannot write the segment timestamp cache: {error}");

@@ -9,7 +9,7 @@ use crate::disk::{Disk, DiskFile};
 use crate::offset_index::OffsetEntry;
 use crate::segment::SegmentInfo;
 use crate::segment::handles::Handles;
-use crate::segment::names::FileKind;
+use crate::segment::names::{FileKind, FileName};
 use crate::segment::search::SegmentSearch;
 use crate::segment::suspect_indexes::SuspectIndexes;
 use milena_wire::model::Offset;
@@ -57,6 +57,11 @@ impl SharedLog {
     ) -> Result<Arc<dyn DiskFile>, StorageError> {
         self.handles
             .get(&*self.disk, &self.directory, segment, kind)
+    }
+
+    pub(super) fn path(&self, segment: Offset, kind: FileKind) -> PathBuf {
+        self.directory
+            .join(FileName::live(segment, kind).to_string())
     }
 
     /// Opens a segment for searching within one of its intact ranges.

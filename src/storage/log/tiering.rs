@@ -184,7 +184,7 @@ impl LogReader {
 
     /// Returns the producer state at the base offset of a segment. Every roll writes a snapshot. If
     /// that is missing, the state is replayed from an older one.
-    fn producers_at(&self, offset: Offset) -> Result<ProducerStates, StorageError> {
+    pub(super) fn producers_at(&self, offset: Offset) -> Result<ProducerStates, StorageError> {
         let disk = &*self.shared.disk;
         let mut skipped = Vec::new();
         let mut from = offset;

@@ -125,8 +125,11 @@ impl LogReader {
             let Some((_, segment)) = next else {
                 return Ok(found);
             };
-            let index = self.transaction_index(segment.base_offset)?;
-            if index.collect(from, upper, &mut found) {
+            let index = self.transaction_index(segment.base_offset);
+            if let Err(StorageError::Corrupt { .. }) = index {
+                self.shared.suspect(segment.base_offset);
+            }
+            if index?.collect(from, upper, &mut found) {
                 return Ok(found);
             }
             searched = Some(segment.base_offset);
@@ -211,6 +214,19 @@ impl LogReader {
         let base_offset = segment.base_offset;
         self.shared.view().segments.note_maximum(base_offset, entry);
         Ok(entry)
+    }
+
+    /// Whether the largest timestamp of a closed segment matches its batch. If not, the time index
+    /// is rebuilt. A segment with damaged batches cannot be checked, and passes.
+    pub(super) fn confirms_max_timestamp(
+        &self,
+        segment: &SegmentInfo,
+    ) -> Result<bool, StorageError> {
+        let max = self.max_timestamp_of(segment)?;
+        let is_damaged = self.shared.view().damages.touch(segment.base_offset);
+        Ok(is_damaged
+            || max.timestamp < Timestamp(0)
+            || self.verified_offset(segment, &[], Some(max))?.is_some())
     }
 
     /// Reads the last time index entry, or scans the batch headers if that entry is missing or

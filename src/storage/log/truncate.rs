@@ -15,7 +15,7 @@ use crate::time_index::{self, TimeEntry};
 use milena_wire::model::{LeaderEpoch, Offset, Timestamp};
 
 use super::active_segment::ActiveSegment;
-use super::damaged_ranges::IntactRange;
+use super::damaged_ranges::{Damages, IntactRange};
 use super::producers::cut_transaction_index;
 use super::retention::{DeletedFiles, DeletionReason};
 use super::{Log, first_unflushed_segment};
@@ -125,7 +125,11 @@ impl Log {
     /// Fails and poisons the log if a file cannot be renamed.
     pub fn truncate_fully(&mut self, offset: Offset) -> Result<Vec<DeletedFiles>, StorageError> {
         self.refuse_if_poisoned()?;
-        let segments = self.shared.view().segments.change(std::mem::take);
+        let mut segments = self.shared.view().segments.change(std::mem::take);
+        if offset <= self.log_start_offset() {
+            // A crash must not leave a log that is up to date, but lacks its beginning.
+            segments.reverse();
+        }
         let mut deleted = Vec::new();
         for segment in &segments {
             self.shared.handles.forget(segment.base_offset);
@@ -133,6 +137,7 @@ impl Log {
             // The remaining files are out of the view, and a retry would leave them behind.
             deleted.push(self.note_interruption(renamed)?);
         }
+        deleted.sort_by_key(|files| files.base_offset);
         if !deleted.is_empty() {
             let directory = &self.shared.directory;
             let flushed = delete_snapshots(&*self.shared.disk, directory, |_| true)
@@ -153,6 +158,7 @@ impl Log {
         view.log_end_offset = offset;
         view.epochs.clear();
         view.restart_damages();
+        view.damages = Damages::default();
         view.tail.restart(0);
         Ok(deleted)
     }
@@ -320,6 +326,8 @@ impl Log {
         view.epochs = recovered.epochs;
         let size = view.segments.last().map_or(0, |last| last.size);
         view.tail.restart(size);
+        let replayed = unsettled..recovered.log_end_offset;
+        view.damages.note_replay(&recovered.report, replayed);
         let suspected = view.restart_damages();
         drop(view);
         for segment in suspected {

@@ -9,6 +9,7 @@ use std::collections::VecDeque;
 use super::recency::{CacheWindow, FreshRecords};
 use crate::leader_epochs::LeaderEpochs;
 use crate::offset_index::OffsetEntry;
+use crate::scrub::walk::Extent;
 use crate::segment::list::SegmentList;
 use crate::time_index::TimeEntry;
 use milena_wire::model::Offset;
@@ -126,6 +127,17 @@ impl View {
             .segments
             .partition_point(|segment| segment.base_offset <= offset);
         Some(above.saturating_sub(1))
+    }
+
+    /// Returns what a walk over the segment at index `at` must find.
+    pub(super) fn extent(&self, at: usize) -> Extent {
+        let next = self.segments.get(at + 1).map(|next| next.base_offset);
+        Extent {
+            base_offset: self.segments[at].base_offset,
+            length: self.segments[at].size,
+            next: Some(next.unwrap_or(self.log_end_offset)),
+            epochs: self.epochs.clone(),
+        }
     }
 
     /// Returns the offset index entries of a segment that are not written yet.

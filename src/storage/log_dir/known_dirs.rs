@@ -9,11 +9,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use super::LENGTH_MAX;
 use crate::StorageError;
-use crate::checkpoint::read_text;
 use crate::disk::Disk;
-use milena_wire::model::DirectoryId;
+use crate::own_file::OwnFile;
+use milena_wire::model::{DirectoryId, shown, shown_path};
 
 /// Replaces the path of a directory that is permanently lost. Real paths are absolute.
 const GONE: &str = "gone";
@@ -21,10 +20,6 @@ const GONE: &str = "gone";
 const REMOVED: &str = "removed";
 /// Marks a directory whose logs may be outdated, in addition to the line with its path.
 const STALE: &str = "stale";
-
-/// The name of the file. Each line is a `directory.id`, a space, and a path or a state.
-#[doc(hidden)]
-pub const KNOWN_DIRECTORIES_FILE: &str = "milena-log-dirs";
 
 /// The log directories of the last startup and their ids.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -45,30 +40,53 @@ pub struct KnownDirectories {
 }
 
 impl KnownDirectories {
-    /// Reads the file. Malformed lines are skipped, because operators may edit it.
+    /// Reads the file. Each line is a `directory.id`, and a path or a state. Other lines are logged
+    /// and skipped.
     ///
     /// # Errors
     /// Fails if the file exists but cannot be read.
     #[doc(hidden)]
     pub fn read(disk: &dyn Disk, metadata: &Path) -> Result<KnownDirectories, StorageError> {
-        let text = read_text(disk, &metadata.join(KNOWN_DIRECTORIES_FILE), LENGTH_MAX)?;
-        let text = text.unwrap_or_default();
+        let bytes = OwnFile::LogDirs.read(disk, metadata)?.unwrap_or_default();
         let mut known = KnownDirectories::default();
-        for (id, path) in text.lines().filter_map(|line| line.split_once(' ')) {
-            let Ok(id) = id.parse() else {
-                continue;
-            };
-            if path.trim() == GONE {
-                known.gone.insert(id);
-            } else if path.trim() == REMOVED {
-                known.removed.insert(id);
-            } else if path.trim() == STALE {
-                known.stale.insert(id);
-            } else {
-                known.by_path.insert(PathBuf::from(path), id);
+        for line in String::from_utf8_lossy(&bytes)
+            .trim_start_matches('\u{feff}')
+            .lines()
+        {
+            if known.add_line(line).is_none() && !line.trim().is_empty() {
+                log::warn!(
+                    "{}: the line `{}` is invalid and has no effect; to mark a directory as lost, run `milena storage declare-lost`",
+                    shown_path(&OwnFile::LogDirs.path(metadata)),
+                    shown(line)
+                );
             }
         }
         Ok(known)
+    }
+
+    fn add_line(&mut self, line: &str) -> Option<()> {
+        let (id, rest) = line.trim_start().split_once(char::is_whitespace)?;
+        let id = id.parse().ok()?;
+        let marked = match rest.trim() {
+            GONE => &mut self.gone,
+            REMOVED => &mut self.removed,
+            STALE => &mut self.stale,
+            path if path.starts_with('/') => {
+                self.by_path.insert(rest.trim_start().into(), id);
+                return Some(());
+            }
+            _ => return None,
+        };
+        marked.insert(id);
+        Some(())
+    }
+
+    /// Marks a directory as permanently lost, so that its path can take a new disk.
+    #[doc(hidden)]
+    pub fn declare_lost(&mut self, id: DirectoryId) {
+        self.by_path.retain(|_, known| *known != id);
+        self.removed.remove(&id);
+        self.gone.insert(id);
     }
 
     /// Replaces the file.
@@ -84,7 +102,32 @@ impl KnownDirectories {
             .chain(self.gone.iter().map(|id| format!("{id} {GONE}\n")))
             .chain(self.removed.iter().map(|id| format!("{id} {REMOVED}\n")))
             .chain(self.stale.iter().map(|id| format!("{id} {STALE}\n")));
-        let path = metadata.join(KNOWN_DIRECTORIES_FILE);
-        disk.write_file_atomically(&path, lines.collect::<String>().as_bytes())
+        OwnFile::LogDirs.write(disk, metadata, lines.collect::<String>().as_bytes())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::disk::MemoryDisk;
+
+    #[test]
+    fn a_mark_is_read_as_editors_save_it() {
+        let disk = MemoryDisk::new();
+        let directory = Path::new("/m");
+        disk.create_dir_all(directory).unwrap();
+        for line in [
+            "ID\tgone",
+            "\u{feff}ID gone\r\n",
+            " ID   gone \n",
+            "ID gon\nID\u{a0}gone",
+        ] {
+            let text = line.replace("ID", "Xa9NMuumQxeJHZsL302ugg");
+            OwnFile::LogDirs
+                .write(&disk, directory, text.as_bytes())
+                .unwrap();
+            let known = KnownDirectories::read(&disk, directory).unwrap();
+            assert_eq!((known.gone.len(), known.by_path.len()), (1, 0), "{line:?}");
+        }
     }
 }

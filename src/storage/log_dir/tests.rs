@@ -83,7 +83,7 @@ fn meta_properties_round_trip_and_corruption_is_reported() {
     assert!(
         error
             .to_string()
-            .ends_with("is damaged: `node.id` is missing")
+            .contains("is damaged: `node.id` is missing; restore it")
     );
 }
 

@@ -2,7 +2,8 @@
 //!
 //! Each truncation has a directory with the removed parts of its segments, and no indexes. Its name
 //! holds all that is known about it, as in `orders-0.100-300.1798366000000.committed`: the
-//! partition, the offsets, the time, and whether the records were known to be committed.
+//! partition, the offsets, the time, and whether the records were known to be committed. The old
+//! copy of a damaged replica ends with `.damaged-` and a leader epoch instead, and does not expire.
 
 use std::fmt;
 use std::ops::Range;
@@ -11,11 +12,12 @@ use std::path::{Path, PathBuf};
 use super::PartitionDirectory;
 use crate::StorageError;
 use crate::disk::Disk;
-use milena_wire::model::{Offset, Timestamp, TopicPartition};
+use milena_wire::model::{LeaderEpoch, Offset, Timestamp, TopicPartition};
 
 /// The subdirectory of a log directory that holds the truncated records.
 pub const TRUNCATED_DIRECTORY: &str = "truncated";
 const COMMITTED_SUFFIX: &str = ".committed";
+const DAMAGED_INFIX: &str = ".damaged-";
 /// Longer topic names are shortened, so that the directory name fits into 255 bytes.
 const TOPIC_BYTES_MAX: usize = 170;
 /// The size limit deletes no committed records that are younger than this. They take no more space
@@ -32,6 +34,9 @@ pub struct Truncated {
     /// Whether some were below the replica's high watermark. Others may have been committed too,
     /// because a replica learns that late.
     pub is_committed: bool,
+    /// Set for the old copy of a damaged replica, whose `offsets` are the committed ones: the
+    /// leader epoch of the last of them.
+    pub damaged: Option<LeaderEpoch>,
 }
 
 /// The limits of the truncated records in one log directory.
@@ -45,6 +50,9 @@ pub struct TruncatedRetention {
 impl Truncated {
     /// Parses the name of a directory in `truncated/`.
     pub fn parse(name: &str) -> Option<Truncated> {
+        let damaged = name.rsplit_once(DAMAGED_INFIX);
+        let damaged = damaged.and_then(|(name, epoch)| Some((name, epoch.parse().ok()?)));
+        let name = damaged.map_or(name, |(name, _)| name);
         let rest = name.strip_suffix(COMMITTED_SUFFIX);
         let (rest_of_name, at) = rest.unwrap_or(name).rsplit_once('.')?;
         let (partition, offsets) = rest_of_name.rsplit_once('.')?;
@@ -54,7 +62,14 @@ impl Truncated {
             offsets: Offset(start.parse().ok()?)..Offset(end.parse().ok()?),
             at: Timestamp(at.parse().ok()?),
             is_committed: rest.is_some(),
+            damaged: damaged.map(|(_, epoch)| LeaderEpoch(epoch)),
         })
+    }
+
+    /// Whether the records are, or may be, of this partition.
+    pub fn is_of(&self, name: &TopicPartition) -> bool {
+        let topic = name.topic.get(..TOPIC_BYTES_MAX).unwrap_or(&name.topic);
+        self.partition.partition == name.partition && *self.partition.topic == *topic
     }
 
     /// Returns the path of these records in a log directory.
@@ -67,10 +82,10 @@ impl fmt::Display for Truncated {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let TopicPartition { topic, partition } = &self.partition;
         let Range { start, end } = &self.offsets;
-        let suffix = if self.is_committed {
-            COMMITTED_SUFFIX
-        } else {
-            ""
+        let suffix = match self.damaged {
+            Some(epoch) => format!("{DAMAGED_INFIX}{}", epoch.0),
+            None if self.is_committed => COMMITTED_SUFFIX.to_owned(),
+            None => String::new(),
         };
         let at = self.at.0;
         write!(
@@ -107,7 +122,10 @@ pub fn expire(
     now: Timestamp,
 ) -> Result<Vec<Truncated>, StorageError> {
     let mut all = Vec::new();
-    for truncated in list(disk, log_dir)? {
+    for truncated in list(disk, log_dir)?
+        .into_iter()
+        .filter(|it| it.damaged.is_none())
+    {
         let files = disk.list(&truncated.path(log_dir))?;
         all.push((truncated, files.iter().map(|file| file.length).sum::<u64>()));
     }
@@ -144,6 +162,7 @@ mod tests {
             offsets: Offset(100)..Offset(300),
             at: Timestamp(at),
             is_committed,
+            damaged: None,
         }
     }
 
@@ -178,6 +197,19 @@ mod tests {
         expire(&disk, log_dir, retention, Timestamp(10 * DAY)).unwrap();
         let kept = list(&disk, log_dir).unwrap().into_iter();
         kept.map(|it| it.partition.topic.to_string()).collect()
+    }
+
+    #[test]
+    fn the_old_copy_of_a_damaged_replica_does_not_expire() {
+        let copy = Truncated {
+            damaged: Some(LeaderEpoch(3)),
+            ..truncated("a.damaged-1", 0, false)
+        };
+        assert_eq!(Truncated::parse(&copy.to_string()).as_ref(), Some(&copy));
+        assert_eq!(
+            remaining(&[copy, truncated("b.damaged-1", 0, false)], 0, 0),
+            ["a.damaged-1"]
+        );
     }
 
     #[test]

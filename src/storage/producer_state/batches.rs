@@ -3,6 +3,7 @@
 use crate::StorageError;
 use crate::disk::DiskFile;
 use crate::segment::scan::Located;
+use crate::transaction_index::AbortedTransaction;
 use milena_wire::record::{BatchHeader, EndTransactionMarker, Scratch, records};
 
 use super::{CompletedTransaction, ProducerBatch, ProducerStates, TransactionMarker};
@@ -54,6 +55,16 @@ pub(crate) fn note_batch(
     file: &dyn DiskFile,
 ) -> Result<Option<CompletedTransaction>, StorageError> {
     Ok(note(states, &located.header, &read_marker(located, file)?))
+}
+
+/// Like [`note_batch`], and returns the index entry of the transaction that the batch aborts.
+pub(crate) fn replay_batch(
+    states: &mut ProducerStates,
+    located: &Located,
+    file: &dyn DiskFile,
+) -> Result<Option<AbortedTransaction>, StorageError> {
+    let aborted = note_batch(states, located, file)?.filter(|it| it.aborted);
+    Ok(aborted.map(|it| AbortedTransaction::new(&it, states.last_stable_offset(&it))))
 }
 
 /// Returns the bytes of a batch that may be a marker, and none for any other batch.

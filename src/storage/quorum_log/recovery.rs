@@ -15,7 +15,7 @@ use crate::StorageError;
 use crate::disk::{Disk, OpenMode};
 
 /// Maximum file size, far above a full segment plus the largest frame.
-const FILE_LENGTH_MAX: usize = 1 << 30;
+pub(super) const FILE_LENGTH_MAX: usize = 1 << 30;
 
 /// Reads all files. `purged` is the index of the last purged entry.
 pub(super) fn recover(
@@ -97,7 +97,7 @@ fn read_file(
 
 /// Returns whether an invalid frame is a torn write: no intact frame follows it, and it is not
 /// merely from a later release.
-fn is_torn(bytes: &[u8], position: usize, error: InvalidFrame) -> bool {
+pub(super) fn is_torn(bytes: &[u8], position: usize, error: InvalidFrame) -> bool {
     match error {
         InvalidFrame::Short | InvalidFrame::Magic | InvalidFrame::Checksum => {
             frame::find_next(bytes, position + 1).is_none()
@@ -111,7 +111,9 @@ fn at(path: &Path, position: usize, detail: &str) -> StorageError {
         path,
         format!(
             "at position {position}: {detail}; it is not the end of the log, so entries that were \
-             acknowledged would be lost, and the node does not start"
+             acknowledged would be lost, and the node does not start; restore its directories \
+             from a backup, or, if other nodes have the metadata, run \
+             `milena storage recover-quorum --rejoin`"
         ),
     )
 }

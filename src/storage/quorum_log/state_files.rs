@@ -18,6 +18,11 @@ pub(super) const CATCHING_UP_FILE: &str = "catching-up";
 const SNAPSHOT_SUFFIX: &str = ".snapshot";
 const UNFINISHED_SUFFIX: &str = ".tmp";
 
+/// Whether the file with this name holds one frame.
+pub(super) fn is_state_file(name: &str) -> bool {
+    [VOTE_FILE, PURGED_FILE, COMMITTED_FILE].contains(&name) || name.ends_with(SNAPSHOT_SUFFIX)
+}
+
 /// Replaces a state file.
 pub(super) fn write(
     disk: &dyn Disk,

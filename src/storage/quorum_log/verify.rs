@@ -1,7 +1,14 @@
-//! Checks the frames of a quorum file for `storage::verify`, without opening the log or writing.
+//! Checks the frames of a quorum file, without opening the log or writing.
 
-use super::frame;
-use super::reserve::RESERVE_FILE;
+use std::path::Path;
+
+use super::frame::{self, InvalidFrame};
+use super::recovery::{FILE_LENGTH_MAX, is_torn};
+use super::segment::Segment;
+use super::state_files::is_state_file;
+use crate::StorageError;
+use crate::disk::Disk;
+use crate::reserve::QUORUM_FILE;
 
 /// A byte range that is not a valid frame.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -17,7 +24,7 @@ pub struct FrameFault {
 /// Returns the invalid ranges in a quorum file: a log file, the vote or a snapshot.
 pub fn verify_file(name: &str, bytes: &[u8]) -> Vec<FrameFault> {
     let mut faults = Vec::new();
-    if name == RESERVE_FILE {
+    if name == QUORUM_FILE {
         return faults;
     }
     let mut position = 0;
@@ -36,4 +43,36 @@ pub fn verify_file(name: &str, bytes: &[u8]) -> Vec<FrameFault> {
         }
     }
     faults
+}
+
+/// Returns the first damage in the directory of a metadata log. Files that cannot be read, and
+/// frames of a later release, are left to [`QuorumLog::open`](super::QuorumLog::open).
+///
+/// `is_complete` means that no power loss and no running write can explain a wrong last frame.
+pub fn find_damage(disk: &dyn Disk, directory: &Path, is_complete: bool) -> Option<StorageError> {
+    let entries = disk.list(directory).ok()?;
+    let last = entries
+        .iter()
+        .filter_map(|it| Segment::number_of(&it.name))
+        .max();
+    entries.iter().find_map(|entry| {
+        let number = Segment::number_of(&entry.name);
+        if number.is_none() && !is_state_file(&entry.name) {
+            return None;
+        }
+        let path = directory.join(&entry.name);
+        let bytes = disk.read_file(&path, FILE_LENGTH_MAX).ok()?;
+        if bytes.is_empty() && number.is_none() {
+            return Some(StorageError::corrupt(&path, "it is empty"));
+        }
+        let position = verify_file(&entry.name, &bytes).first()?.position;
+        let error = frame::parse(&bytes[position..]).err()?;
+        let may_be_torn = number.is_some()
+            && number == last
+            && (!is_complete || matches!(error, InvalidFrame::Short))
+            && is_torn(&bytes, position, error);
+        let is_later = matches!(error, InvalidFrame::Schema(_) | InvalidFrame::Kind(_));
+        (!may_be_torn && !is_later)
+            .then(|| StorageError::corrupt(&path, format!("at position {position}: {error}")))
+    })
 }

@@ -116,6 +116,14 @@ impl ClosedLog {
             .map(|segment| (Offset(segment.base_offset), segment.size))
     }
 
+    /// Returns the segments that had a transaction index.
+    pub(crate) fn with_aborts(&self) -> impl Iterator<Item = Offset> + '_ {
+        self.segments
+            .iter()
+            .filter(|it| it.has_aborted)
+            .map(|it| Offset(it.base_offset))
+    }
+
     /// Returns whether the log belongs to the given topic.
     pub(crate) fn is_of(&self, topic_id: Option<TopicId>) -> bool {
         self.topic_id.map(Uuid) == topic_id

@@ -29,6 +29,33 @@ pub struct RecoveryOptions<'a> {
     pub closed: Option<&'a ClosedLog>,
     /// The limit for the producer state that is rebuilt.
     pub producer_memory: Option<&'a Arc<ProducerMemory>>,
+    /// Whether the machine has kept every write, so that only damage explains a wrong batch.
+    pub is_complete: bool,
+    pub damaged_tail: DamagedTail,
+}
+
+impl Default for RecoveryOptions<'_> {
+    fn default() -> Self {
+        RecoveryOptions {
+            progress: &NoProgress,
+            closed: None,
+            producer_memory: None,
+            is_complete: false,
+            damaged_tail: DamagedTail::Salvage,
+        }
+    }
+}
+
+/// The treatment of damage at the end of a log.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DamagedTail {
+    /// Keeps every batch that has a valid checksum, because no other replica may have it.
+    Salvage,
+    /// Also truncates a batch with an implausible offset or epoch, which the leader sends again.
+    Truncate,
+    /// Fails instead of truncating, because the replica could be elected without those records.
+    Refuse,
 }
 
 /// Receives recovery progress. Called on the recovering thread.
@@ -60,11 +87,7 @@ impl<'a> RecoveryContext<'a> {
             disk,
             directory,
             config,
-            options: RecoveryOptions {
-                progress: &NoProgress,
-                closed: None,
-                producer_memory: None,
-            },
+            options: RecoveryOptions::default(),
         }
     }
 

@@ -4,7 +4,7 @@
 
 use crate::StorageError;
 use crate::disk::OpenMode;
-use crate::producer_state::batches::{marker_of, note_batch, read_marker};
+use crate::producer_state::batches::{marker_of, read_marker, replay_batch};
 use crate::producer_state::{ProducerShare, ProducerStates, load_newest_of, snapshot_path};
 use crate::segment::SegmentInfo;
 use crate::segment::names::{FileKind, FileName};
@@ -185,14 +185,9 @@ fn replay_segment(
         }
         found.begins.get_or_insert(located.header.base_offset);
         found.batches += 1;
-        if let Some(completed) = note_batch(states, &located, &*search.log)?
-            && completed.aborted
-        {
-            let stable = states.last_stable_offset(&completed);
-            found
-                .aborted
-                .push(AbortedTransaction::new(&completed, stable));
-        }
+        found
+            .aborted
+            .extend(replay_batch(states, &located, &*search.log)?);
         after_batch(states);
     }
     Ok(found)

@@ -15,8 +15,9 @@ use crate::segment::search::SegmentSearch;
 use crate::time_index::{self, TimeEntry};
 use milena_wire::model::Offset;
 
-use super::context::RecoveryContext;
+use super::context::{DamagedTail, RecoveryContext};
 use super::damaged_segment::{index_valid_batches, walk_over_damage};
+use super::damaged_tail::{Plausibility, classify, permit_cut};
 use super::existing_indexes::ExistingIndexes;
 use super::index_builder::{IndexBuilder, later, no_timestamp};
 use super::inventory::{Inventory, SegmentFiles, replace_with_empty, set_aside};
@@ -82,7 +83,7 @@ impl Loader<'_> {
                 loaded.segments.push(info);
                 continue;
             }
-            let inspected = self.inspect(*base_offset, found)?;
+            let inspected = self.inspect(*base_offset, found, next)?;
             let end = inspected.next_offset;
             let torn = inspected.torn.is_some();
             if self.belongs(&inspected) {
@@ -90,7 +91,7 @@ impl Loader<'_> {
             } else if loaded.segments.is_empty() && *base_offset > self.input.log_start_offset {
                 // Only this name shows that earlier offsets were used, and then deleted.
                 if let Some(empty) = replace_with_empty(self.context, *base_offset, self.report)? {
-                    loaded.push(self.scan(*base_offset, &empty)?);
+                    loaded.push(self.scan(*base_offset, &empty, None)?);
                 }
             } else {
                 set_aside(self.context, *base_offset, self.report)?;
@@ -122,7 +123,7 @@ impl Loader<'_> {
             return Ok(());
         }
         if let Some(found) = inventory.get(&last) {
-            let inspected = self.inspect(last, found)?;
+            let inspected = self.inspect(last, found, None)?;
             loaded.segments.pop();
             loaded.push(inspected);
         }
@@ -161,16 +162,22 @@ impl Loader<'_> {
         &mut self,
         base_offset: Offset,
         found: &SegmentFiles,
+        next: Option<Offset>,
     ) -> Result<Inspected, StorageError> {
         if self.input.clean_shutdown {
             if has_indexes(found)
                 && let Some(inspected) = self.read_end(base_offset, found)?
+                && (!self.has_other_copy() || inspected.next_offset == self.input.recovery_point)
             {
                 return Ok(inspected);
             }
             self.note_rebuilt(base_offset);
         }
-        self.scan(base_offset, found)
+        self.scan(base_offset, found, next)
+    }
+
+    fn has_other_copy(&self) -> bool {
+        self.context.options.damaged_tail != DamagedTail::Salvage
     }
 
     fn note_rebuilt(&mut self, base_offset: Offset) {
@@ -245,10 +252,10 @@ impl Loader<'_> {
         &mut self,
         base_offset: Offset,
         found: &SegmentFiles,
+        next: Option<Offset>,
     ) -> Result<Inspected, StorageError> {
         let log = self.open(base_offset, FileKind::Log)?;
         let config = self.context.config;
-        let progress = self.context.options.progress;
         let existing = ExistingIndexes::read(self.context, base_offset, found)?;
         let mut scan = BatchScan::new(log.clone(), base_offset, found.length);
         let mut first_timestamp = None;
@@ -263,31 +270,28 @@ impl Loader<'_> {
             None => IndexBuilder::new(config, base_offset, existing),
         };
         let begin = scan.position();
-        let mut reported = scan.position();
-        while let Some((located, _)) = scan.next()? {
+        let mut plausibility = self.has_other_copy().then(|| Plausibility {
+            epochs: self.epochs.clone(),
+            file: log.clone(),
+            is_complete: self.context.options.is_complete,
+            known_end: next.unwrap_or(self.input.recovery_point),
+        });
+        let (size, mut torn) = self.read_batches(scan, found.length, &mut |located| {
+            if let Some(rules) = &mut plausibility
+                && !rules.accepts(located, next_offset)
+            {
+                return Err(Torn::Implausible(next_offset));
+            }
             first_timestamp.get_or_insert(located.header.max_timestamp);
             next_offset = located.header.next_offset();
-            indexes.add(&located);
-            if located.end() - reported >= PROGRESS_INTERVAL_BYTES {
-                progress.scanned(located.end() - reported);
-                reported = located.end();
-            }
-            let epoch = located.header.partition_leader_epoch;
-            self.epochs.note_batch(epoch, located.header.base_offset);
-        }
-        let size = scan.position();
-        let torn = scan.torn().cloned();
-        progress.scanned(found.length - reported);
-        if torn.is_some()
-            && let Some(inspected) = self.load_damaged(&log, base_offset, found, next_offset)?
+            indexes.add(located);
+            Ok(())
+        })?;
+        if let Some(torn) = &mut torn
+            && let Some(inspected) =
+                self.handle_torn(&log, base_offset, found, (size, next_offset), torn)?
         {
             return Ok(inspected);
-        }
-        if let Some(torn @ Torn::Format(_)) = &torn {
-            // This may be valid data in another message format, so do not truncate it.
-            let path = log.path().to_owned();
-            let version = format!("unknown from byte {size} on ({torn})");
-            return Err(StorageError::UnknownVersion { path, version });
         }
         self.report.segments_scanned += 1;
         self.report.bytes_scanned += size - begin;
@@ -298,7 +302,7 @@ impl Loader<'_> {
             ..listed(base_offset, found)
         };
         // If the very first batch is invalid, leave the file intact. It will be set aside.
-        let keeps = size > 0 || matches!(torn, None | Some(Torn::Partial));
+        let keeps = size > 0 || matches!(torn, None | Some(Torn::Partial | Torn::Implausible(_)));
         if let Some(torn) = torn.as_ref().filter(|_| keeps) {
             self.cut(&*log, base_offset, found.length, size, &torn.to_string())?;
         }
@@ -319,24 +323,79 @@ impl Loader<'_> {
         })
     }
 
-    /// Loads a segment whose scan stopped at `next_offset`, below the recovery point. That data was
-    /// flushed intact and must not be truncated. Returns `None` if the damage is above the recovery
-    /// point or no valid batch follows it.
+    /// Passes the valid batches to `take`. Returns the position after the last one that it has
+    /// accepted, and the reason if the file continues.
+    fn read_batches(
+        &mut self,
+        mut scan: BatchScan,
+        length: u64,
+        take: &mut dyn FnMut(&Located) -> Result<(), Torn>,
+    ) -> Result<(u64, Option<Torn>), StorageError> {
+        let progress = self.context.options.progress;
+        let mut reported = scan.position();
+        let end = loop {
+            let Some((located, _)) = scan.next()? else {
+                break (scan.position(), scan.torn().cloned());
+            };
+            if let Err(torn) = take(&located) {
+                break (located.position, Some(torn));
+            }
+            if located.end() - reported >= PROGRESS_INTERVAL_BYTES {
+                progress.scanned(located.end() - reported);
+                reported = located.end();
+            }
+            let epoch = located.header.partition_leader_epoch;
+            self.epochs.note_batch(epoch, located.header.base_offset);
+        };
+        progress.scanned(length - reported);
+        Ok(end)
+    }
+
+    /// Decides on a segment whose scan has stopped early. Returns `None` if it is to be truncated.
+    fn handle_torn(
+        &mut self,
+        log: &Arc<dyn DiskFile>,
+        base_offset: Offset,
+        found: &SegmentFiles,
+        (position, next_offset): (u64, Offset),
+        torn: &mut Torn,
+    ) -> Result<Option<Inspected>, StorageError> {
+        if self.has_other_copy() {
+            *torn = classify(torn.clone(), &**log, position)?;
+        }
+        let is_damage = self.context.options.is_complete && *torn != Torn::Partial;
+        let written = if self.input.clean_shutdown || is_damage {
+            Offset(i64::MAX)
+        } else {
+            self.input.recovery_point
+        };
+        if next_offset < written
+            && !matches!(torn, Torn::Implausible(_))
+            && let Some(inspected) = self.load_damaged(log, base_offset, found, written)?
+        {
+            return Ok(Some(inspected));
+        }
+        if let Torn::Format(_) = torn {
+            // This may be valid data in another message format, so do not truncate it.
+            let path = log.path().to_owned();
+            let version = format!("unknown from byte {position} on ({torn})");
+            return Err(StorageError::UnknownVersion { path, version });
+        }
+        if is_damage {
+            permit_cut(self.context, &torn.to_string())?;
+        }
+        Ok(None)
+    }
+
+    /// Loads a segment that is damaged below offset `flushed`. That data was stored intact and must
+    /// not be truncated. Returns `None` if no valid batch follows the damage.
     fn load_damaged(
         &mut self,
         log: &Arc<dyn DiskFile>,
         base_offset: Offset,
         found: &SegmentFiles,
-        next_offset: Offset,
+        flushed: Offset,
     ) -> Result<Option<Inspected>, StorageError> {
-        let flushed = if self.input.clean_shutdown {
-            Offset(i64::MAX)
-        } else {
-            self.input.recovery_point
-        };
-        if next_offset >= flushed {
-            return Ok(None);
-        }
         let mut indexes =
             IndexBuilder::new(self.context.config, base_offset, ExistingIndexes::default());
         let file = Arc::clone(log);
@@ -355,6 +414,7 @@ impl Loader<'_> {
             ..listed(base_offset, found)
         };
         if let Some((size, why)) = &walked.ends {
+            permit_cut(self.context, why)?;
             self.cut(&**log, base_offset, found.length, *size, why)?;
             info.size = *size;
         }

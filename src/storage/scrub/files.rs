@@ -8,19 +8,17 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use crate::StorageError;
-use crate::checkpoint::{parse_lines, read_text, write_lines};
+use crate::checkpoint::{parse_lines, write_lines};
 use crate::disk::Disk;
+use crate::own_file::OwnFile;
 use milena_wire::model::{Offset, Timestamp, TopicPartition};
 
 use super::damage::Damage;
 
 /// The name of the file of damaged ranges.
-pub const DAMAGED_RANGES_FILE: &str = "milena-damaged-ranges";
+pub const DAMAGED_RANGES_FILE: &str = OwnFile::DamagedRanges.name();
 /// The name of the file of the scrubber's progress.
-pub const SCRUB_PROGRESS_FILE: &str = "milena-scrub-progress";
-
-/// Maximum file size. A line has a few hundred bytes.
-const LENGTH_MAX: usize = 64 << 20;
+pub const SCRUB_PROGRESS_FILE: &str = OwnFile::ScrubProgress.name();
 
 /// Damaged ranges by partition.
 pub type DamagedRanges = BTreeMap<TopicPartition, Vec<Damage>>;
@@ -42,14 +40,9 @@ pub fn read_damaged_ranges(
     disk: &dyn Disk,
     directory: &Path,
 ) -> Result<DamagedRanges, StorageError> {
-    let path = directory.join(DAMAGED_RANGES_FILE);
-    let Some(text) = read_text(disk, &path, LENGTH_MAX)? else {
-        return Ok(DamagedRanges::new());
-    };
-    let lines = parse_lines(&text, parse_range)
-        .map_err(|error| StorageError::corrupt(&path, error.to_string()))?;
+    let lines = OwnFile::DamagedRanges.parse(disk, directory, |it| parse_lines(it, parse_range))?;
     let mut ranges = DamagedRanges::new();
-    for (partition, damage) in lines {
+    for (partition, damage) in lines.unwrap_or_default() {
         ranges.entry(partition).or_default().push(damage);
     }
     Ok(ranges)
@@ -103,7 +96,7 @@ pub fn write_damaged_ranges(
         })
         .collect();
     let text = write_lines(lines.into_iter());
-    disk.write_file_atomically(&directory.join(DAMAGED_RANGES_FILE), text.as_bytes())
+    OwnFile::DamagedRanges.write(disk, directory, text.as_bytes())
 }
 
 /// Reads the scrub progress. Returns `None` if the file is missing or cannot be parsed.
@@ -114,13 +107,10 @@ pub fn read_scrub_progress(
     disk: &dyn Disk,
     directory: &Path,
 ) -> Result<Option<ScrubProgress>, StorageError> {
-    let path = directory.join(SCRUB_PROGRESS_FILE);
-    let text = match read_text(disk, &path, LENGTH_MAX) {
-        Err(StorageError::Corrupt { .. }) => None,
-        text => text?,
-    };
-    let lines = text.and_then(|text| parse_lines(&text, parse_progress).ok());
-    Ok(lines.and_then(|lines| lines.into_iter().next()))
+    match OwnFile::ScrubProgress.parse(disk, directory, |it| parse_lines(it, parse_progress)) {
+        Err(StorageError::Corrupt { .. }) => Ok(None),
+        lines => Ok(lines?.and_then(|lines| lines.into_iter().next())),
+    }
 }
 
 fn parse_progress(line: &str) -> Option<ScrubProgress> {
@@ -148,7 +138,7 @@ pub fn write_scrub_progress(
         None => format!("{begun}"),
     };
     let text = write_lines([line].into_iter());
-    disk.write_file_atomically(&directory.join(SCRUB_PROGRESS_FILE), text.as_bytes())
+    OwnFile::ScrubProgress.write(disk, directory, text.as_bytes())
 }
 
 #[cfg(test)]

@@ -151,6 +151,24 @@ impl Walk {
         }
     }
 
+    /// Verifies the batches from `position` on, and loads them into the page cache. Returns the
+    /// first and the last one before any damage.
+    pub(crate) fn intact_batches(
+        mut self,
+        position: u64,
+    ) -> Result<Option<(Located, Located)>, StorageError> {
+        self.position = position;
+        self.window.caches = true;
+        let mut found = None;
+        loop {
+            match self.next()? {
+                Step::Batch(batch) => found.get_or_insert((batch, batch)).1 = batch,
+                Step::Pause => {}
+                Step::Gap(_) | Step::End => return Ok(found),
+            }
+        }
+    }
+
     pub(crate) fn bytes_read(&self) -> u64 {
         self.window.bytes_read()
     }

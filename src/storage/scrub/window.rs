@@ -22,6 +22,8 @@ pub(crate) struct Window {
     /// The total number of bytes read.
     read: u64,
     read_error: Option<String>,
+    /// Whether the bytes stay in the page cache, because a client is about to receive them.
+    pub(super) caches: bool,
 }
 
 impl Window {
@@ -34,6 +36,7 @@ impl Window {
             position: 0,
             read: 0,
             read_error: None,
+            caches: false,
         }
     }
 
@@ -70,10 +73,14 @@ impl Window {
     }
 
     fn load(&mut self, position: u64, length: usize) -> Result<(), StorageError> {
-        self.buffer.clear();
         self.buffer.resize(length, 0);
         self.position = position;
-        let read = match self.file.read_aside(&mut self.buffer, position) {
+        let read = if self.caches {
+            self.file.read_at(&mut self.buffer, position)
+        } else {
+            self.file.read_aside(&mut self.buffer, position)
+        };
+        let read = match read {
             Err(error @ StorageError::Failed { .. }) => self.load_sectors(error)?,
             read => read?,
         };

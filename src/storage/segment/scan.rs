@@ -128,6 +128,9 @@ pub(crate) enum Torn {
     /// The batch's offsets overlap the previous batch or lie outside the segment.
     #[error("the batch claims offset {0}, where {1} or more was expected")]
     Offsets(Offset, Offset),
+    /// The base offset or the leader epoch, which no checksum covers, is probably wrong.
+    #[error("the batch after offset {0} has an implausible offset or leader epoch")]
+    Implausible(Offset),
 }
 
 /// Iterates over whole batches and validates each one. Used by recovery.

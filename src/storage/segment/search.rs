@@ -45,6 +45,17 @@ impl SegmentSearch {
         })
     }
 
+    /// Returns the position from which [`Self::batch_reaching`] scans for `offset`.
+    pub(crate) fn scan_start(&self, offset: Offset) -> Result<u64, StorageError> {
+        let scan = self
+            .floor_by_offset(offset)
+            .map(|entry| self.scan_at(&entry));
+        Ok(scan
+            .transpose()?
+            .flatten()
+            .map_or(self.begins_at, |it| it.position()))
+    }
+
     /// Returns the last batch boundary at or before position `limit`, searching from batch `from`.
     pub(crate) fn boundary_before(
         &self,

@@ -30,6 +30,10 @@ impl SuspectIndexes {
         std::mem::take(&mut *self.suspect())
     }
 
+    pub(crate) fn contains(&self, base_offset: Offset) -> bool {
+        self.suspect().contains(&base_offset)
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.suspect().is_empty()
     }

@@ -30,6 +30,23 @@ pub enum StatusRequest {
     PlanElections(Option<String>),
     /// Returns the [`NodeVersions`].
     Versions,
+    /// Starts verifying the broker's replicas of these topics, or of all. Returns a
+    /// [`ScrubStatus`].
+    StartScrub(Vec<String>),
+    /// Returns the [`ScrubStatus`].
+    ScrubStatus,
+}
+
+/// The progress of the scrub that an operator has last requested from a broker.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct ScrubStatus {
+    pub is_running: bool,
+    pub partitions: u64,
+    pub total_bytes: u64,
+    pub verified_bytes: u64,
+    /// What is damaged or could not be verified. The list is limited.
+    pub findings: Vec<String>,
 }
 
 /// The version of each broker and controller, or `None` for one that has not responded.
@@ -177,9 +194,11 @@ impl StrayDirectory {
     pub const ONLY_COPY: &str = "set aside; its partition is offline, so this may be the only copy";
     /// The reason of a directory with committed records that the leader lacks.
     pub const COMMITTED_RECORDS: &str = "truncated records that were committed";
+    /// The reason of the old copy of a replica that is being copied again.
+    pub const DAMAGED_COPY: &str = "damaged replica; it is deleted once its new copy is in sync";
 
     /// Whether the directory may have the only copy of committed records.
     pub fn may_be_only_copy(&self) -> bool {
-        [Self::ONLY_COPY, Self::COMMITTED_RECORDS].contains(&&*self.reason)
+        [Self::ONLY_COPY, Self::COMMITTED_RECORDS, Self::DAMAGED_COPY].contains(&&*self.reason)
     }
 }

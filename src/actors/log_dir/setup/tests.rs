@@ -241,10 +241,7 @@ fn an_unmounted_disk_is_offline_and_a_replacement_must_be_admitted_manually() {
         let found = take_at(&disk, "/a,/b,/c").unwrap();
         assert_eq!(paths(&found), (vec!["/a", "/c"], vec!["/b"]));
         let why = found.unusable[0].1.to_string();
-        assert!(
-            why.contains("/b") && why.contains("/a/milena-log-dirs"),
-            "{why}"
-        );
+        assert!(why.contains("/b") && why.contains("declare-lost"), "{why}");
         assert!(
             !disk.exists(Path::new("/b")).unwrap(),
             "the mount point must stay untouched"

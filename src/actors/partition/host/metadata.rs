@@ -77,9 +77,18 @@ impl Handler<RetryOpen> for PartitionHost {
     }
 }
 
-/// Sends [`RetryOpen`] after a delay. A timer of the host would keep it alive at shutdown.
-async fn retry_later(host: actix::WeakAddr<PartitionHost>, key: PartitionKey) {
-    tokio::time::sleep(OPEN_RETRY_DELAY).await;
+/// Sends [`RetryOpen`] after a delay, or once the directory has space again. A timer of the host
+/// would keep it alive at shutdown.
+async fn retry_later(
+    host: actix::WeakAddr<PartitionHost>,
+    key: PartitionKey,
+    dir: Option<Arc<LogDir>>,
+) {
+    let full = dir.filter(|dir| dir.device.needs_space());
+    match full.map(|dir| dir.device.wait_for_need(false, OPEN_RETRY_DELAY)) {
+        Some(relieved) => relieved.await,
+        None => tokio::time::sleep(OPEN_RETRY_DELAY).await,
+    }
     if let Some(host) = host.upgrade() {
         host.do_send(RetryOpen(key));
     }
@@ -108,11 +117,18 @@ impl PartitionHost {
                 pending.change = PendingChange::Gone;
                 pending.awaited.push(unfinished.clone());
             } else {
-                self.opener.dirs.forget_offline(name, &*self.opener.random);
+                self.forget_offline(key, name);
                 self.gauges.remove_offline(&key);
             }
         }
         self.delete(retired, vec![unfinished.clone()], ctx);
+    }
+
+    fn forget_offline(&self, (topic, _): PartitionKey, name: TopicPartition) {
+        let deleted = self.image.topic_by_id(&topic).is_none().then_some(topic);
+        self.opener
+            .dirs
+            .forget_offline(name, deleted, &*self.opener.random);
     }
 
     /// Returns this host's partitions that were deleted or reassigned to other brokers. Partitions
@@ -220,7 +236,7 @@ impl PartitionHost {
         for (key, why) in openings.offline {
             self.gauges.add_offline([key]);
             if why.is_transient() {
-                self.schedule_retry(key, ctx);
+                self.schedule_retry(key, None, ctx);
             }
         }
         for (key, free) in openings.later {
@@ -247,9 +263,9 @@ impl PartitionHost {
         }
     }
 
-    fn schedule_retry(&mut self, key: PartitionKey, ctx: &Context<Self>) {
+    fn schedule_retry(&mut self, key: PartitionKey, dir: Option<Arc<LogDir>>, ctx: &Context<Self>) {
         if self.retries.insert(key) {
-            milena_net::spawn(retry_later(ctx.address().downgrade(), key));
+            milena_net::spawn(retry_later(ctx.address().downgrade(), key, dir));
         }
     }
 
@@ -272,7 +288,7 @@ impl PartitionHost {
         if change == PendingChange::Gone {
             match hosted {
                 Ok(hosted) => self.delete(vec![hosted], awaited.clone(), ctx),
-                Err(_) => self.opener.dirs.forget_offline(name, &*self.opener.random),
+                Err(_) => self.forget_offline(key, name),
             }
             return self.open_if_wanted(key, &awaited, ctx);
         }
@@ -281,7 +297,7 @@ impl PartitionHost {
             Err(NotOpened::Elsewhere) => return self.open_if_wanted(key, &awaited, ctx),
             Err(why) => {
                 if why == NotOpened::Transient {
-                    self.schedule_retry(key, ctx);
+                    self.schedule_retry(key, self.opener.dirs.directory_of(&name), ctx);
                 }
                 return self.gauges.add_offline([key]);
             }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::log::lifecycle::ApplyRetention;
+use crate::log::retention::ApplyRetention;
 use crate::partition::cold_read::PlannedRead;
 use crate::partition::delayed_fetch::DelayedFetch;
 use crate::partition::host::tests::fixture::*;

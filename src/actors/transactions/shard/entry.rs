@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::coordinator::quota::{ENTRY_BYTES, QuotaPermit};
+use crate::runtime::clock::Clock;
 use crate::runtime::gather::Slot;
+use crate::transactions::context::TransactionContext;
 use crate::transactions::messages::TransactionCall;
 use milena_coordination::transaction::messages::{Reply, TransactionError};
 use milena_coordination::transaction::{Decision, Transaction};
@@ -38,6 +40,8 @@ pub(super) struct TransactionEntry {
     /// Queued requests, oldest first.
     pub(super) waiting: VecDeque<TransactionCall>,
     pub(super) permit: QuotaPermit,
+    /// When the open transaction times out.
+    deadline: Option<Moment>,
 }
 
 /// A record to append, and the action that follows.
@@ -76,6 +80,7 @@ impl TransactionEntry {
             is_storing: false,
             waiting: VecDeque::new(),
             permit,
+            deadline: None,
         }
     }
 
@@ -140,11 +145,22 @@ impl TransactionEntry {
         Some(self.step(id, Some(value), Then::Nothing))
     }
 
+    /// Fixes the deadline of a transaction that has just been opened or loaded, so that a later
+    /// jump of the wall clock does not move it. Without a confirmed clock, the timeout starts
+    /// again.
+    pub(super) fn start_timer(&mut self, context: &TransactionContext) {
+        let clock = context.clock;
+        let now = context.settings.hold.confirmed_time(clock);
+        let left = self.transaction.time_left(now.unwrap_or(Timestamp(0)));
+        self.deadline = left.map(|left| self.deadline.unwrap_or_else(|| clock.now() + left));
+    }
+
     /// Plans an abort if the open transaction has timed out.
-    pub(super) fn time_out(&mut self, id: &Arc<str>, now: Timestamp) -> Option<Step> {
-        if self.is_storing {
+    pub(super) fn time_out(&mut self, id: &Arc<str>, clock: Clock) -> Option<Step> {
+        if self.is_storing || self.deadline? > clock.now() {
             return None;
         }
+        let now = clock.wall();
         let value = self.transaction.time_out(now)?;
         self.transaction.record_timeout(value.timeout_ms, now);
         log::info!(

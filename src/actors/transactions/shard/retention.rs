@@ -179,7 +179,14 @@ impl TransactionShardActor {
         if self.compact.is_expiring || !self.log.is_serving() {
             return;
         }
-        let now = self.context.clock.wall();
+        let Some(now) = self
+            .context
+            .settings
+            .hold
+            .confirmed_time(self.context.clock)
+        else {
+            return;
+        };
         let expired = self.oldest_expired(now);
         let Some(last) = expired.last().cloned() else {
             return;

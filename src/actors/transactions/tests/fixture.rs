@@ -100,6 +100,7 @@ impl TransactionFixture {
         };
         let quota = EntryQuota::new(IDS_MAX);
         let settings = TransactionSettings {
+            hold: Default::default(),
             broker: NODE,
             incarnation: INCARNATION,
             topics: Arc::new(move |image, topic| {

@@ -299,6 +299,7 @@ impl BrokerProcess {
                 unflushed_bytes_max: 1 << 30,
                 write_back_bytes: 1 << 20,
                 cached_bytes: None,
+                free_bytes_min: None,
                 truncated: TruncatedRetention {
                     ms: 60_000,
                     bytes: None,

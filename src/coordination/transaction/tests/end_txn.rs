@@ -98,11 +98,11 @@ fn timed_out_transaction_is_aborted_and_its_producer_can_continue() {
     harness.now = Timestamp(1_000);
     harness.add(producer, ClientVersion::V2).unwrap();
     harness.now.0 += i64::from(TIMEOUT);
-    assert_eq!(harness.transaction.time_out(harness.now), None);
+    assert_eq!(harness.time_out(), None);
     harness.now.0 += 1;
-    let aborted = harness.transaction.time_out(harness.now);
+    let aborted = harness.time_out();
     harness.append(aborted);
-    assert_eq!(harness.transaction.time_out(harness.now), None);
+    assert_eq!(harness.time_out(), None);
     let refused = harness.end(producer, true, ClientVersion::V2);
     assert_eq!(refused, Err(InvalidTxnState));
     let next = harness.end(producer, false, ClientVersion::V2);
@@ -121,7 +121,7 @@ fn epoch_exhaustion_at_end_txn_assigns_a_new_producer_id() {
         harness.add(producer, ClientVersion::V2).unwrap();
         if times_out {
             harness.now.0 += i64::from(TIMEOUT) + 1;
-            let aborted = harness.transaction.time_out(harness.now);
+            let aborted = harness.time_out();
             harness.append(aborted);
         }
         let next = harness.end(producer, false, ClientVersion::V2);

@@ -68,7 +68,7 @@ fn timeout_and_takeover_are_recorded() {
     let producer = harness.begin();
     harness.add(producer, ClientVersion::V1).unwrap();
     harness.now.0 += i64::from(TIMEOUT) + 1;
-    let aborted = harness.transaction.time_out(harness.now);
+    let aborted = harness.time_out();
     harness.transaction.record_timeout(TIMEOUT, harness.now);
     harness.append(aborted);
     harness.complete();

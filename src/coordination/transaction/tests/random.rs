@@ -46,7 +46,7 @@ fn run(seed: u64, version: ClientVersion) {
     let mut late: Vec<Request> = Vec::new();
     for _ in 0..STEPS {
         harness.now.0 += 1 + random.index(20_000) as i64;
-        if let Some(aborted) = harness.transaction.time_out(harness.now) {
+        if let Some(aborted) = harness.time_out() {
             harness.append(Some(aborted));
         }
         ends.note_ending(&harness, version);

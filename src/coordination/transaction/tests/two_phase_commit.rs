@@ -64,7 +64,7 @@ fn two_phase_transaction_has_no_timeout() {
     harness.add(writer, ClientVersion::V2).unwrap();
     harness.keep();
     harness.now = Timestamp(i64::MAX / 2);
-    assert_eq!(harness.transaction.time_out(harness.now), None);
+    assert_eq!(harness.time_out(), None);
     let other = harness.begin();
     assert_eq!(
         harness.state(),

@@ -169,7 +169,7 @@ fn a_log_directory_failure_is_reported() {
     fixture.check(&expect![[r#"
         2 a log directory of broker 1 failed: new leader 2, ISR [2]
         now: leader 2, ISR [2]; broker 1 has its replica in an offline log directory; the ISR is smaller than min.insync.replicas=2, so writes with acks=all are rejected
-        helps: repair the offline log directory of broker 1; the broker's log names it
+        helps: repair the offline log directory of broker 1, which the broker's log names; a replica that is only damaged returns by itself
     "#]]);
 }
 

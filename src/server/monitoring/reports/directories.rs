@@ -6,9 +6,12 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
 use crate::monitoring::BrokerView;
+use crate::monitoring::disk_trend::{DiskTrends, TopicSizes};
 use milena_actors::log_dir::LogDir;
 use milena_metadata::health::{DirectoryState, DirectoryStatus};
+use milena_storage::StorageError;
 use milena_storage::log_dir::truncated;
+use milena_wire::model::Moment;
 
 /// The timeout for the free space of all directories.
 const SPACE_TIMEOUT: Duration = Duration::from_millis(300);
@@ -16,7 +19,7 @@ const SPACE_TIMEOUT: Duration = Duration::from_millis(300);
 const FREE_BYTES_MIN: u64 = 64 << 10;
 
 impl BrokerView {
-    pub(super) async fn directories(&self) -> Vec<DirectoryStatus> {
+    pub(in crate::monitoring) async fn directories(&self) -> Vec<DirectoryStatus> {
         let without_space = |path: &std::path::Path, state| DirectoryStatus {
             path: path.display().to_string(),
             state,
@@ -42,9 +45,11 @@ impl BrokerView {
         directories
     }
 
-    async fn online_directory(&self, dir: &LogDir, deadline: Instant) -> DirectoryStatus {
-        let device = Arc::clone(&dir.device);
-        let space = dir.device.run(move || device.disk().space(device.path()));
+    async fn online_directory(&self, dir: &Arc<LogDir>, deadline: Instant) -> DirectoryStatus {
+        let measured = Arc::clone(dir);
+        let trends = Arc::clone(&self.disk_trends);
+        let now = self.clock.now();
+        let space = dir.device.run(move || measure(&measured, &trends, now));
         let device = Arc::clone(&dir.device);
         let truncated = dir
             .device
@@ -60,23 +65,21 @@ impl BrokerView {
             .find(|it| it.path == path)
             .cloned()
             .unwrap_or_default();
-        let (total_bytes, free_bytes) = space.map_or((last.total_bytes, last.free_bytes), |it| {
-            (it.total, it.free)
-        });
+        let status = space.unwrap_or_else(|| last.clone());
         let is_full = dir.device.rejects_writes(self.clock.now())
-            || total_bytes > 0 && free_bytes < FREE_BYTES_MIN;
+            || status.total_bytes > 0 && status.free_bytes < FREE_BYTES_MIN;
         DirectoryStatus {
+            id: Some(dir.device.id().to_string()),
             path,
             state: if is_full {
                 DirectoryState::Full
             } else {
                 DirectoryState::Online
             },
-            total_bytes,
-            free_bytes,
             committed_truncations: truncated.map_or(last.committed_truncations, |all| {
                 all.iter().filter(|it| it.is_committed).count()
             }),
+            ..status
         }
     }
 
@@ -85,4 +88,40 @@ impl BrokerView {
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Returns a status with only the space and its forecast. Blocks.
+fn measure(
+    dir: &LogDir,
+    trends: &DiskTrends,
+    now: Moment,
+) -> Result<DirectoryStatus, StorageError> {
+    let level = dir.device.space().measure()?;
+    let sizes = || {
+        let mut sizes = TopicSizes::new();
+        for (name, log) in dir.logs.list() {
+            *sizes.entry(name.topic).or_default() += log.reader.size();
+        }
+        sizes
+    };
+    let is_full = dir.device.rejects_writes(now);
+    let left = if is_full {
+        0
+    } else {
+        level.bytes.free.saturating_sub(level.floor)
+    };
+    let mut trends = trends.lock().unwrap_or_else(PoisonError::into_inner);
+    let trend = trends.entry(dir.device.id()).or_default();
+    // Logs that are still being opened would look like growth.
+    let forecast = dir
+        .startup
+        .has_ended()
+        .then(|| trend.observe(now, left, level.bytes.total, &sizes));
+    Ok(DirectoryStatus {
+        total_bytes: level.bytes.total,
+        free_bytes: level.bytes.free,
+        free_bytes_min: level.floor,
+        forecast: forecast.unwrap_or_default(),
+        ..DirectoryStatus::default()
+    })
 }

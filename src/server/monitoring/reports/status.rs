@@ -55,7 +55,7 @@ pub(in crate::monitoring) struct Responses {
 /// A request to collect the status of some brokers, and optionally of the dedicated controllers.
 pub(in crate::monitoring) struct Collect {
     brokers: Vec<BrokerId>,
-    partition: Option<(String, i32)>,
+    query: Query,
     has_controllers: bool,
     reply: oneshot::Sender<Responses>,
 }
@@ -82,7 +82,6 @@ pub(in crate::monitoring) async fn run_collector(
 }
 
 async fn collect(reports: Rc<ClusterReports>, request: Collect) {
-    let query = Query::Status(request.partition);
     let controllers = async {
         let view = reports
             .reporter
@@ -92,7 +91,7 @@ async fn collect(reports: Rc<ClusterReports>, request: Collect) {
         Some(reports.reporter.controller_problems(&view).await)
     };
     let (brokers, controllers) = tokio::join!(
-        reports.collect_from(&request.brokers, &query, STATUS_TIMEOUT),
+        reports.collect_from(&request.brokers, &request.query, STATUS_TIMEOUT),
         controllers
     );
     let statuses = brokers
@@ -144,7 +143,7 @@ impl Reporter {
 
     async fn query_all(&self, view: &BrokerView) -> Option<Responses> {
         let brokers = view.image.load().brokers.keys().copied().collect();
-        self.query(brokers, None, true).await
+        self.query(brokers, Query::Status(None), true).await
     }
 
     /// Returns the problems of the dedicated controllers that respond, which can include this node.
@@ -235,19 +234,35 @@ impl Reporter {
         brokers: Vec<BrokerId>,
         partition: Option<(String, i32)>,
     ) -> Option<Statuses> {
-        Some(self.query(brokers, partition, false).await?.brokers)
+        Some(
+            self.query(brokers, Query::Status(partition), false)
+                .await?
+                .brokers,
+        )
+    }
+
+    /// Like [`statuses`](Reporter::statuses), and makes these brokers apply retention.
+    pub(in crate::monitoring) async fn request_space(
+        &self,
+        brokers: Vec<BrokerId>,
+    ) -> Option<Statuses> {
+        Some(
+            self.query(brokers, Query::SpaceNeeded, false)
+                .await?
+                .brokers,
+        )
     }
 
     async fn query(
         &self,
         brokers: Vec<BrokerId>,
-        partition: Option<(String, i32)>,
+        query: Query,
         has_controllers: bool,
     ) -> Option<Responses> {
         let (reply, statuses) = oneshot::channel();
         let request = Collect {
             brokers,
-            partition,
+            query,
             has_controllers,
             reply,
         };
@@ -287,6 +302,7 @@ impl Reporter {
             offline_logs: self.offline_logs(view),
             problems,
             recorded: self.table.recorded(),
+            time: Some(view.clock.wall()),
             replica,
         }
     }

@@ -12,7 +12,7 @@ use crate::monitoring::BrokerView;
 use milena_actors::log_dir::stray_removal::RemoveStrayError;
 use milena_api::node_report::Refused;
 use milena_wire::model::health::{StatusRequest, StrayDirectory};
-use milena_wire::model::{ErrorCode, Uuid, shown_path};
+use milena_wire::model::{ErrorCode, Uuid, shown, shown_path};
 
 /// The timeout for listing or deleting directories. It is below the default request timeout.
 const DISK_TIMEOUT: Duration = Duration::from_secs(25);
@@ -29,6 +29,21 @@ pub(super) async fn execute(node: Reporter, request: StatusRequest) -> Result<Ve
         StatusRequest::Versions => encode(&node.versions(&view).await.ok_or_else(busy)?),
         StatusRequest::ListStrays => encode(&list_strays(&view).await?),
         StatusRequest::RemoveStray(path) => encode(&remove_stray(&view, path.into()).await?),
+        StatusRequest::StartScrub(topics) => {
+            let image = view.image.load();
+            if let Some(name) = topics.iter().find(|name| image.topic(name).is_none()) {
+                let reason = format!("the topic {} does not exist", shown(name));
+                return Err(refused(ErrorCode::UnknownTopicOrPartition, reason));
+            }
+            view.log_dirs.start_scrub(&image, view.broker, &topics);
+            encode(&view.log_dirs.scrub_status())
+        }
+        StatusRequest::ScrubStatus => {
+            let status = view.log_dirs.scrub_status();
+            encode(
+                &status.ok_or_else(|| unavailable("the broker has restarted; repeat the scrub"))?,
+            )
+        }
         StatusRequest::PlanElections(_) => Err(refused(
             ErrorCode::InvalidRequest,
             "only the controller plans elections",

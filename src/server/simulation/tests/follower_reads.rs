@@ -12,7 +12,7 @@ use milena_wire::protocol::messages::{FetchRequest, wire_uuid};
 
 const SELECTOR: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
 
-/// Only broker 2 applies retention during the test.
+/// Only broker 2 checks its retention during the test.
 fn config_of(id: usize) -> ServerConfig {
     let rack = format!("rack-{id}");
     let interval = if id == 2 { "1000" } else { "3600000" };
@@ -48,7 +48,7 @@ async fn fetch(broker: &Client, topic: TopicId, offset: i64) -> PartitionData {
 }
 
 #[test]
-fn the_leader_serves_offsets_that_retention_has_deleted_on_an_idle_follower() {
+fn a_follower_serves_expired_records_for_as_long_as_its_leader_retains_them() {
     Simulation::run(1, async |simulation| {
         let [mut one, mut two, mut three] =
             [1, 2, 3].map(|id| simulation.node(&format!("broker-{id}")));
@@ -67,8 +67,9 @@ fn the_leader_serves_offsets_that_retention_has_deleted_on_an_idle_follower() {
         assert_eq!(fetch(&leader, topic, 0).await.preferred_read_replica, 2);
 
         simulation.pass(Duration::from_secs(15)).await;
-        let fetched = fetch(&leader, topic, 0).await;
-        assert_eq!(fetched.preferred_read_replica, -1);
+        assert_eq!(fetch(&leader, topic, 0).await.preferred_read_replica, 2);
+        let follower = Client::of(&simulation, "consumer", "broker-2", 9092);
+        let fetched = fetch(&follower, topic, 0).await;
         assert!(fetched.records.is_some_and(|records| !records.is_empty()));
         assert_eq!(fetch(&leader, topic, 10).await.preferred_read_replica, 2);
         letters.send("still replicated").await.unwrap();

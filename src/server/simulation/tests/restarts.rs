@@ -186,6 +186,7 @@ fn a_topic_recreated_just_before_a_kill_is_not_checked_against_the_old_checkpoin
         let brokers = cluster::start_three(&mut nodes, &settings).await;
         let admin = admin(&simulation);
         create(&admin, &[1, 2]).await;
+        simulation.pass(Duration::from_millis(200)).await;
         write_segments(&simulation, &brokers[0]).await;
         simulation.pass(Duration::from_secs(7)).await;
         brokers[0].delete_topic("letters").await.unwrap();

@@ -14,7 +14,7 @@ use super::tier_site::{BROKER_SETTINGS, SETTLE, TOPIC_SETTINGS};
 use crate::broker::BrokerHandle;
 use crate::simulation::{Node, Simulation};
 use milena_config::ServerConfig;
-use milena_storage::log_dir::UPGRADE_EPOCHS_FILE;
+use milena_storage::own_file::OwnFile;
 use milena_tier::{SeededStore, StoreFaults};
 use milena_wire::message;
 use milena_wire::model::{CONSUMER_OFFSETS, SHARE_GROUP_STATE};
@@ -136,7 +136,7 @@ async fn kill_as_earlier_release(scenario: &mut Scenario) {
         let file = node
             .files()
             .into_keys()
-            .find(|path| path.ends_with(UPGRADE_EPOCHS_FILE));
+            .find(|path| path.ends_with(OwnFile::UpgradeEpochs.name()));
         node.disk().remove_file(&file.unwrap()).unwrap();
     }
     rewrite_log(scenario.node(COORDINATOR), SHARE_GROUP_STATE, |batches| {

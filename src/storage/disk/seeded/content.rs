@@ -42,6 +42,8 @@ pub(super) struct Content {
     pub(super) visible: Vec<u8>,
     durable: Vec<u8>,
     pending: Vec<Change>,
+    /// It survives a power loss even if the bytes do not.
+    pub(super) checksum: Option<u64>,
 }
 
 fn write(image: &mut Vec<u8>, position: usize, bytes: &[u8]) {
@@ -61,7 +63,7 @@ impl Content {
         Content {
             durable: bytes.clone(),
             visible: bytes,
-            pending: Vec::new(),
+            ..Content::default()
         }
     }
 

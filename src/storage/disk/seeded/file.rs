@@ -153,6 +153,16 @@ impl DiskFile for SeededFile {
         }
     }
 
+    fn checksum(&self) -> Option<u64> {
+        lock(&self.inode).checksum
+    }
+
+    fn set_checksum(&self, checksum: u64) {
+        if lock(&self.disk).run == self.run {
+            lock(&self.inode).checksum = Some(checksum);
+        }
+    }
+
     fn descriptor(&self) -> Option<BorrowedFd<'_>> {
         None
     }

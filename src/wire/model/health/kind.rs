@@ -64,6 +64,7 @@ kinds! {
     TopicCreation = "topic-creation", "operations/cluster.md#cluster-wide-settings";
     CompactionStopped = "compaction-stopped", "operations/runbooks.md#compaction-has-stopped";
     LogDamaged = "log-damaged", "operations/runbooks.md#a-log-is-damaged";
+    WrongClock = "wrong-clock", "operations/runbooks.md#a-clock-is-wrong";
     TransactionHanging = "transaction-hanging", "operations/runbooks.md#a-transaction-hangs";
     DeletionHold = "deletion-hold", "operations/runbooks.md#deletion-is-on-hold";
     DecisionNeeded = "decision-needed", "operations/runbooks.md#deletion-is-on-hold";

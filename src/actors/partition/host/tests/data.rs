@@ -6,7 +6,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 
 use super::fixture::*;
-use crate::log::lifecycle::ApplyRetention;
+use crate::log::retention::ApplyRetention;
 use crate::partition::cold_read::PlannedRead;
 use crate::partition::delayed_fetch::DelayedFetch;
 use milena_replication::Acks;

@@ -63,6 +63,7 @@ fn other_with(disk: &Arc<dyn Disk>, checkpoints: Checkpoints) -> (Arc<LogDir>, M
             unflushed_bytes_max: 1 << 30,
             write_back_bytes: 1 << 20,
             cached_bytes: None,
+            free_bytes_min: None,
             truncated: TruncatedRetention {
                 ms: 60_000,
                 bytes: None,

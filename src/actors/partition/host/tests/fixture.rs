@@ -55,6 +55,7 @@ const LIMITS: LogDirLimits = LogDirLimits {
     unflushed_bytes_max: 1 << 30,
     write_back_bytes: 1 << 20,
     cached_bytes: None,
+    free_bytes_min: None,
     truncated: TruncatedRetention {
         ms: 60_000,
         bytes: None,
@@ -414,7 +415,8 @@ impl Fixture {
         planned.threads = DiskThreads::inline();
         match planned.load().await {
             Err(LoadError::Log(error)) => Err(error.into()),
-            loaded => Ok(loaded.unwrap().expect("the log has not changed")),
+            Ok(None) => Box::pin(self.read(topic, from, None)).await,
+            loaded => Ok(loaded.unwrap().unwrap()),
         }
     }
 

@@ -70,13 +70,11 @@ async fn a_round_detects_corruption_and_the_next_clears_it_after_a_restore() {
         0,
         "still in the startup delay"
     );
-    assert_eq!(served(&fixture).await, [true; 3]);
     tokio::time::sleep(Duration::from_secs(60)).await;
-    assert_eq!(served(&fixture).await, [true, false, true]);
     assert_eq!(metrics.damaged_ranges.get(), 1);
-    // The scrubber skips the active segment.
+    assert_eq!(served(&fixture).await, [true, false, true]);
     let round = metrics.scrubbed_bytes.get();
-    assert!((2_000_000..2_100_000).contains(&round), "{round}");
+    assert!((3_000_000..3_100_000).contains(&round), "{round}");
     tokio::time::sleep(5 * DAY).await;
     assert_eq!(metrics.scrubbed_bytes.get(), round);
     disk.flip_bit(&segment(1), 500_000, 2).unwrap();

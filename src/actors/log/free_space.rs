@@ -1,0 +1,207 @@
+//! The floor of free space in a log directory, below which only some writes continue.
+//!
+//! Producers stop first. Replication continues to half of the floor, so that followers can copy
+//! what a leader has accepted. The rest is for the metadata log, coordinators and deletion.
+//!
+//! Invariant: between two measurements, logs write at most a quarter of the space above the floor.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::Relaxed};
+
+use milena_storage::StorageError;
+use milena_storage::disk::{Disk, Space};
+use milena_storage::reserve::Reserve;
+
+/// The default floor is this part of the file system, up to a size that a laptop can spare.
+const DEFAULT_PART: u64 = 20;
+const DEFAULT_BYTES_MAX: u64 = 128 << 20;
+/// The floor of free inodes is the same part, up to this number.
+const INODES_MAX: u64 = 256;
+/// Coordinators leave at most this much, which is for the metadata log.
+pub(super) const LAST_BYTES_MAX: u64 = 256 << 10;
+/// Other programs write too, so even a large disk is measured after this many bytes.
+const CREDIT_MAX: u64 = 64 << 20;
+/// The estimate for the blocks that a write takes besides its batches.
+const WRITE_OVERHEAD_BYTES: u64 = 4096;
+
+/// The source of a write, which decides how much space it must leave.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Writer {
+    Producer,
+    Replica,
+    /// It needs space before it frees some.
+    Cleaner,
+    /// Transaction markers, and the records of internal topics.
+    Coordinator,
+}
+
+/// One measurement of a file system.
+#[derive(Debug, Clone, Copy)]
+pub struct Level {
+    pub bytes: Space,
+    pub floor: u64,
+    inodes: Option<Space>,
+}
+
+impl Level {
+    /// Whether this many quarters of the floor remain after a write of `bytes`.
+    fn leaves(&self, quarters: u64, bytes: u64) -> bool {
+        let has_inodes =
+            |it: Space| it.free >= (it.total / DEFAULT_PART).min(INODES_MAX) / 4 * quarters;
+        self.floor == 0
+            || self.bytes.free
+                >= (self.floor / 4)
+                    .saturating_mul(quarters)
+                    .saturating_add(bytes)
+                && self.inodes.is_none_or(has_inodes)
+    }
+
+    /// Whether a copy of `bytes` fits without stopping producers.
+    pub(crate) fn has_room_for(&self, bytes: u64) -> bool {
+        self.bytes.free >= bytes && self.leaves(5, bytes)
+    }
+}
+
+/// The free space of one log directory, and its reserve.
+pub struct FreeSpace {
+    disk: Arc<dyn Disk>,
+    path: PathBuf,
+    configured: Option<u64>,
+    /// The bytes that may be written before the next measurement.
+    credit: AtomicI64,
+    is_low: AtomicBool,
+    has_floor: AtomicBool,
+    has_reserve: AtomicBool,
+}
+
+impl FreeSpace {
+    pub(super) fn new(disk: Arc<dyn Disk>, path: PathBuf, configured: Option<u64>) -> FreeSpace {
+        FreeSpace {
+            disk,
+            path,
+            configured,
+            credit: AtomicI64::new(0),
+            is_low: AtomicBool::new(false),
+            has_floor: AtomicBool::new(true),
+            has_reserve: AtomicBool::new(false),
+        }
+    }
+
+    /// Whether producers are rejected. They resume a quarter above the floor, so that the state
+    /// does not change with every write.
+    pub(crate) fn is_low(&self) -> bool {
+        self.is_low.load(Relaxed)
+    }
+
+    /// Whether the directory keeps any space free. One without a real size does not by default.
+    pub(crate) fn has_floor(&self) -> bool {
+        self.has_floor.load(Relaxed)
+    }
+
+    /// Asks the file system for its free space.
+    ///
+    /// # Errors
+    /// Fails if the directory cannot be reached.
+    pub fn measure(&self) -> Result<Level, StorageError> {
+        let bytes = self.disk.space(&self.path)?;
+        let size = Some(bytes.total).filter(|total| *total < u64::MAX / 2);
+        let default = size.map_or(0, |size| (size / DEFAULT_PART).min(DEFAULT_BYTES_MAX));
+        let level = Level {
+            bytes,
+            floor: self.configured.unwrap_or(default),
+            inodes: self.disk.inodes(&self.path),
+        };
+        let is_low = !level.leaves(if self.is_low() { 5 } else { 4 }, 0);
+        let spare = if is_low {
+            0
+        } else {
+            bytes.free - level.floor.min(bytes.free)
+        };
+        self.is_low.store(is_low, Relaxed);
+        self.has_floor.store(level.floor > 0, Relaxed);
+        self.credit
+            .store((spare / 4).min(CREDIT_MAX).cast_signed(), Relaxed);
+        Ok(level)
+    }
+
+    /// Fails like a full disk unless `writer` may write `bytes` now.
+    pub(crate) fn admit(
+        &self,
+        writer: impl FnOnce() -> Writer,
+        bytes: usize,
+    ) -> Result<(), StorageError> {
+        let bytes = bytes as u64;
+        let cost = (bytes + WRITE_OVERHEAD_BYTES).cast_signed();
+        if !self.has_floor() || self.credit.fetch_sub(cost, Relaxed) >= cost {
+            return Ok(());
+        }
+        // The write itself reports a broken disk.
+        let Ok(level) = self.measure() else {
+            return Ok(());
+        };
+        self.credit.fetch_sub(cost, Relaxed);
+        let is_admitted = match writer() {
+            Writer::Producer => !self.is_low() && level.leaves(3, bytes),
+            Writer::Replica => level.leaves(2, bytes),
+            Writer::Cleaner => level.leaves(1, 0),
+            Writer::Coordinator => level.bytes.free >= (level.floor / 16).min(LAST_BYTES_MAX),
+        };
+        is_admitted
+            .then_some(())
+            .ok_or_else(|| StorageError::OutOfSpace {
+                path: self.path.clone(),
+            })
+    }
+
+    /// Measures the space, and fills the reserve if that is needed and possible. Blocks.
+    pub fn refresh(&self) {
+        if let Ok(level) = self.measure()
+            && level.floor > 0
+            && level.leaves(2, 0)
+            && !self.has_reserve.swap(true, Relaxed)
+            && Reserve::of_log_dir(&self.path, level.floor)
+                .fill(&*self.disk)
+                .is_err()
+        {
+            self.has_reserve.store(false, Relaxed);
+        }
+    }
+
+    /// Frees the reserve for a deletion that needs space. Returns whether there was one. Blocks.
+    pub(crate) fn release_reserve(&self) -> bool {
+        let is_released =
+            self.has_floor() && Reserve::of_log_dir(&self.path, 0).release(&*self.disk);
+        self.has_reserve.store(false, Relaxed);
+        is_released
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use milena_storage::disk::seeded::SeededDisk;
+
+    #[test]
+    fn producers_stop_first_and_resume_last() {
+        let disk = SeededDisk::new(1);
+        let space = FreeSpace::new(Arc::new(disk.clone()), "/".into(), Some(1600));
+        let writers = [Writer::Producer, Writer::Replica, Writer::Coordinator];
+        for (free, rejected) in [
+            (1600, 0),
+            (1599, 1),
+            (809, 2),
+            (99, 3),
+            (1999, 1),
+            (2000, 0),
+        ] {
+            disk.limit_space(Some(free));
+            let results = writers.map(|writer| space.admit(|| writer, 10).is_err());
+            assert_eq!(
+                results,
+                [0, 1, 2].map(|index| index < rejected),
+                "{free} bytes"
+            );
+        }
+    }
+}
