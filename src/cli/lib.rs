@@ -14,6 +14,7 @@ mod configs;
 mod consume;
 mod container;
 mod daemon;
+mod declare_lost;
 mod delegation_tokens;
 mod delete_records;
 mod dump_log;
@@ -44,6 +45,7 @@ mod recover_quorum;
 mod registry;
 mod restore;
 mod schemas;
+mod scrub;
 mod selection;
 mod serve;
 mod service;
@@ -241,6 +243,10 @@ enum StorageAction {
         #[command(flatten)]
         recover: recover_quorum::RecoverQuorumArguments,
     },
+    /// Record that a log directory is permanently lost, so that its partitions are created again.
+    ///
+    /// Run it on the broker's machine, and then restart the broker.
+    DeclareLost(declare_lost::DeclareLostArguments),
     /// Import the data of a stopped Apache Kafka node.
     ///
     /// Imports topics and their configurations, records, group offsets, transactions, producer
@@ -397,27 +403,20 @@ fn run(arguments: Arguments) -> ExitCode {
         Some(Command::Config {
             action: ConfigAction::Reference,
         }) => print(&milena_config::reference::page()),
-        Some(Command::Storage {
-            action: StorageAction::Verify { verify },
-        }) => verify_bucket::run(verify),
-        Some(Command::Storage {
-            action: StorageAction::Restore { restore },
-        }) => restore::command::run(&restore),
-        Some(Command::Storage {
-            action: StorageAction::RecoverQuorum { recover },
-        }) => recover_quorum::run(&recover),
-        Some(Command::Storage {
-            action: StorageAction::Import { import },
-        }) => import::command::run(&import),
-        Some(Command::Storage {
-            action: StorageAction::Format { format },
-        }) => format::run(&format),
-        Some(Command::Storage {
-            action: StorageAction::RandomUuid,
-        }) => format::random_uuid(),
-        Some(Command::Storage {
-            action: StorageAction::Info { sources },
-        }) => storage_info::run(&sources),
+        Some(Command::Storage { action }) => run_storage(action),
+    }
+}
+
+fn run_storage(action: StorageAction) -> ExitCode {
+    match action {
+        StorageAction::Verify { verify } => verify_bucket::run(verify),
+        StorageAction::Restore { restore } => restore::command::run(&restore),
+        StorageAction::RecoverQuorum { recover } => recover_quorum::run(&recover),
+        StorageAction::DeclareLost(arguments) => declare_lost::run(&arguments),
+        StorageAction::Import { import } => import::command::run(&import),
+        StorageAction::Format { format } => format::run(&format),
+        StorageAction::RandomUuid => format::random_uuid(),
+        StorageAction::Info { sources } => storage_info::run(&sources),
     }
 }
 

@@ -17,10 +17,13 @@ pub(super) struct LogDirsArguments {
     /// Describe the log directories (default)
     #[arg(long)]
     describe: bool,
+    /// Verify the stored records now, and start the repair of any damage
+    #[arg(long, conflicts_with_all = ["describe", "list_strays", "remove_strays"])]
+    scrub: bool,
     /// Comma-separated broker IDs to query [default: all]
     #[arg(long, value_name = "IDS", value_delimiter = ',')]
     broker_list: Vec<i32>,
-    /// Comma-separated topics to show [default: all]
+    /// Comma-separated topics to show or to scrub [default: all]
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     topic_list: Vec<String>,
     #[command(flatten)]
@@ -38,6 +41,9 @@ pub(super) fn run(arguments: &LogDirsArguments) -> ExitCode {
             .map(|id| BrokerId(*id))
             .collect();
         let brokers = Some(brokers).filter(|brokers| !brokers.is_empty());
+        if arguments.scrub {
+            return super::scrub::run(session, brokers, &arguments.topic_list).await;
+        }
         if arguments.strays.is_selected() {
             return arguments.strays.run(session, brokers).await;
         }
