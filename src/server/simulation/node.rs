@@ -198,7 +198,12 @@ impl Node {
     /// Flips one bit in the byte at `position` of a file, to simulate media corruption.
     #[cfg(test)]
     pub(super) fn flip_bit(&self, path: &std::path::Path, position: usize) {
-        assert!(self.disk.flip_bit(path, position, 3), "no such file");
+        self.flip_bit_at(path, position, 3);
+    }
+
+    #[cfg(test)]
+    pub(super) fn flip_bit_at(&self, path: &std::path::Path, position: usize, bit: u8) {
+        assert!(self.disk.flip_bit(path, position, bit), "no such file");
     }
 
     #[cfg(test)]

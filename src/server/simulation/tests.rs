@@ -13,6 +13,7 @@ mod delete_records;
 mod deleted_offsets;
 mod deletion_hold;
 mod disasters;
+mod disk_damage;
 mod disk_limits;
 mod durability;
 mod failover;
@@ -20,6 +21,7 @@ mod faults;
 mod follower_reads;
 mod group_workload;
 mod handover;
+mod healing;
 mod health_rule;
 #[path = "../../../tests/it/history/mod.rs"]
 mod history;
@@ -189,6 +191,11 @@ fn a_broker_keeps_acknowledged_records_under_faults() {
 #[test]
 fn a_cluster_keeps_acknowledged_records_under_faults() {
     try_seeds(Plan::for_cluster, 4, CLUSTER_MINUTES);
+}
+
+#[test]
+fn a_cluster_heals_damaged_disks() {
+    try_seeds(Plan::for_damage, 2, CLUSTER_MINUTES);
 }
 
 #[test]

@@ -213,7 +213,7 @@ impl Machines {
             if COMPACTED.contains(&topic) {
                 compare_keys(&name, copies.collect(), offsets.end);
             } else {
-                // Each replica applies retention itself, and a failed DeleteRecords may have reached
+                // Replicas have different segments, and a failed DeleteRecords may have reached
                 // only some.
                 let starts_differ =
                     self.plan.is_tiered() || ["passing", "trimmed"].contains(&topic);

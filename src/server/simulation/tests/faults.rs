@@ -6,11 +6,17 @@ use std::time::Duration;
 
 use super::machines::{Machine, Machines};
 use super::plan::{choose, host};
+use milena_actors::deletion_hold::CLOCK_TOLERANCE_MS;
 
 /// How long a node may run before the disk call at which it is to be killed.
 const DISK_CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Longer than any connection attempt takes on a healthy network.
 const CONNECT_TIME: Duration = Duration::from_millis(50);
+
+/// The floor of free space in a plan with [`Fault::FillingDisks`].
+pub(super) const FLOOR_BYTES: u64 = 2 << 20;
+/// Clocks that differ by less than this may confirm each other.
+const SIMILAR_CLOCKS_MS: u64 = 3 * CLOCK_TOLERANCE_MS;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Fault {
@@ -33,7 +39,10 @@ pub(super) enum Fault {
     /// Two nodes restart with each other's address, and their names are stale for a while.
     SwapAddresses,
     SlowDisk,
+    /// Another program takes nearly all space.
     FullDisk,
+    /// The load takes the disks of one or all nodes to their floor. No node may exit.
+    FillingDisks,
     FailedDirectory,
     WrongClock,
 }
@@ -56,6 +65,7 @@ impl Fault {
         Fault::SwapAddresses,
         Fault::SlowDisk,
         Fault::FullDisk,
+        Fault::FillingDisks,
         Fault::FailedDirectory,
         Fault::WrongClock,
     ];
@@ -135,12 +145,30 @@ impl Machines {
                 machine.has_disk_fault = true;
                 machine.has_failed_directory = true;
             }
-            Fault::WrongClock => {
-                let nine_hours = 9 * 3_600_000;
-                let ahead_ms = simulation.below(2 * nine_hours) as i64 - nine_hours as i64;
-                self.machine(id).node.set_clock(ahead_ms);
+            Fault::FillingDisks => {
+                let is_everywhere = simulation.below(2) == 0;
+                for machine in self
+                    .machines
+                    .iter()
+                    .filter(|it| is_everywhere || it.id == id)
+                {
+                    let floor = choose(&simulation, &[FLOOR_BYTES, FLOOR_BYTES / 2]);
+                    machine
+                        .node
+                        .limit_space(Some(floor + simulation.below(20_000)));
+                }
             }
+            Fault::WrongClock => self.set_wrong_clock(id),
         }
+    }
+
+    fn set_wrong_clock(&mut self, id: usize) {
+        let limit = choose(&self.simulation, &[9, 30 * 24]) * 3_600_000;
+        let ahead_ms = self.simulation.below(2 * limit) as i64 - limit as i64;
+        self.machine(id).node.set_clock(ahead_ms);
+        let is_similar = |other: &i64| other.abs_diff(ahead_ms) < SIMILAR_CLOCKS_MS;
+        self.has_similar_clocks |= self.clock_offsets.iter().any(is_similar);
+        self.clock_offsets.push(ahead_ms);
     }
 
     async fn end_process(&mut self, fault: Fault, id: usize) {
@@ -200,7 +228,7 @@ impl Machines {
     }
 
     fn correct_clock(&mut self, id: usize) {
-        if self.machine(id).node.set_clock(0) != 0 {
+        if self.machine(id).node.set_clock(0) != 0 && self.has_similar_clocks {
             self.state.clocks_right_since.set(self.simulation.now());
         }
     }

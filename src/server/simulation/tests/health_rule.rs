@@ -13,7 +13,7 @@ use super::plan::host;
 use crate::simulation::Simulation;
 use milena_net::connector::{Connector, ConnectorOptions, EncodedRequest, NODE_STATUS};
 use milena_quorum::node_request::read_node_response;
-use milena_wire::model::health::{ClusterHealth, Kind, StatusRequest};
+use milena_wire::model::health::{ClusterHealth, Kind, ScrubStatus, StatusRequest};
 
 /// How long a client may make no progress while every health check passes.
 const STALL_TIME_MAX: Duration = Duration::from_secs(30);
@@ -71,7 +71,21 @@ impl HealthCheck {
 
     /// Returns `None` if the broker does not respond.
     pub(super) async fn run(&self) -> Option<ClusterHealth> {
-        let body = Bytes::from(serde_json::to_vec(&StatusRequest::Health).unwrap());
+        self.send(StatusRequest::Health).await
+    }
+
+    /// Scrubs all logs of the broker, and returns the findings.
+    pub(super) async fn scrub(&self) -> Option<Vec<String>> {
+        let mut status: ScrubStatus = self.send(StatusRequest::StartScrub(Vec::new())).await?;
+        while status.is_running {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+            status = self.send(StatusRequest::ScrubStatus).await?;
+        }
+        Some(status.findings)
+    }
+
+    async fn send<T: serde::de::DeserializeOwned>(&self, request: StatusRequest) -> Option<T> {
+        let body = Bytes::from(serde_json::to_vec(&request).unwrap());
         let (api_key, version) = NODE_STATUS;
         let request = EncodedRequest {
             api_key,

@@ -35,7 +35,7 @@ pub(super) struct ClusterState {
     pub(super) brokers: Cell<i32>,
     /// No voter is currently removed.
     pub(super) all_vote: Cell<bool>,
-    /// When a clock was last wrong. A clock that is ahead makes retention delete young records.
+    /// When a wrong clock may last have passed as right, so that retention deleted young records.
     pub(super) clocks_right_since: Cell<Timestamp>,
 }
 
@@ -170,6 +170,9 @@ pub(super) struct Machines {
     pub(super) link_faults: Vec<(usize, LinkFault)>,
     /// The node whose disk was replaced in this round.
     pub(super) replaced_disk: Option<usize>,
+    /// Every offset that a clock has had, and whether two of them were close.
+    pub(super) clock_offsets: Vec<i64>,
+    pub(super) has_similar_clocks: bool,
 }
 
 impl Machines {
@@ -192,6 +195,8 @@ impl Machines {
             machines: ids.map(|id| Machine::new(simulation, id)).collect(),
             link_faults: Vec::new(),
             replaced_disk: None,
+            clock_offsets: vec![0],
+            has_similar_clocks: false,
         };
         if plan.layout == Layout::Grown {
             let first = &mut machines.machines[0].node;

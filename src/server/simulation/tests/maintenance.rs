@@ -18,11 +18,8 @@ impl Machines {
     /// Restarts a node without its unflushed writes or with an empty disk, provided that other
     /// replicas have all its data.
     pub(super) async fn lose_data(&mut self) {
-        self.state.is_converging.set(true);
-        // Requests that were sent earlier have completed or timed out by then.
-        self.simulation.pass(Duration::from_secs(40)).await;
         let id = choose(&self.simulation, &self.ids());
-        if self.state.all_vote.get() && self.can_lose(BrokerId(id as i32)) {
+        if self.prepare_loss(id).await {
             let loses_disk = self.simulation.below(2) == 0 && self.plan.voters() != [id];
             log::info!("node {id} loses power; its disk is replaced: {loses_disk}");
             self.machine(id).lose_power().await;
@@ -33,6 +30,15 @@ impl Machines {
             self.converge().await;
         }
         self.state.is_converging.set(false);
+    }
+
+    /// Pauses the changes of metadata, and returns whether other nodes have all data of node `id`.
+    pub(super) async fn prepare_loss(&self, id: usize) -> bool {
+        self.state.is_converging.set(true);
+        // Requests that were sent earlier have completed or timed out by then.
+        let seconds = if self.plan.faults.is_empty() { 2 } else { 40 };
+        self.simulation.pass(Duration::from_secs(seconds)).await;
+        self.state.all_vote.get() && self.can_lose(BrokerId(id as i32))
     }
 
     fn can_lose(&self, broker: BrokerId) -> bool {

@@ -32,6 +32,13 @@ impl Machines {
         let started = tokio::time::Instant::now();
         while started.elapsed() < duration {
             self.wait(0..2000).await;
+            if self.plan.faults.is_empty() {
+                match self.simulation.below(10) {
+                    0 => self.lose_directory().await,
+                    _ => self.flip_bits().await,
+                }
+                continue;
+            }
             self.state.has_faults.set(true);
             self.run_round().await;
             self.repair_store();
@@ -51,6 +58,8 @@ impl Machines {
             match self.simulation.below(8) {
                 0 if self.plan.has(Workload::Resizing) => self.resize().await,
                 1 if self.plan.has(Workload::DataLoss) => self.lose_data().await,
+                2..=4 if self.plan.has(Workload::FlippedBits) => self.flip_bits().await,
+                5 if self.plan.has(Workload::LostDirectory) => self.lose_directory().await,
                 _ => {}
             }
         }

@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 
-use super::faults::Fault;
+use super::faults::{FLOOR_BYTES, Fault};
 use super::overload::TINY_REQUEST_BYTES;
 use super::tiering;
 use crate::simulation::Simulation;
@@ -121,6 +121,10 @@ pub(super) enum Workload {
     Resizing,
     /// Between rounds of faults, a node loses its unflushed writes or its disk.
     DataLoss,
+    /// Between rounds of faults, bits flip in any files of one node.
+    FlippedBits,
+    /// Between rounds of faults, a log directory is removed or declared lost, and later returns.
+    LostDirectory,
     /// Many clients connect and write at once, during faults and between them.
     Bursts,
     SchemaRegistry,
@@ -147,6 +151,8 @@ const CLUSTER_WORKLOADS: &[Workload] = &[
     Workload::SettingChanges,
     Workload::Resizing,
     Workload::DataLoss,
+    Workload::FlippedBits,
+    Workload::LostDirectory,
 ];
 
 /// Everything that the seed decides before a trial starts.
@@ -167,6 +173,8 @@ pub(super) struct Plan {
     has_tiny_pools: bool,
     /// One list for all nodes, or several, of which each node takes one.
     unusual: Vec<Vec<Setting>>,
+    /// The node from whose configuration `/two` is removed at the moment.
+    pub(super) has_one_directory: Option<usize>,
     /// The store that all nodes share, if the topics are tiered.
     pub(super) store: Option<SeededStore>,
 }
@@ -218,6 +226,24 @@ impl Plan {
         plan
     }
 
+    /// A plan without other faults, which damages one disk after the other.
+    pub(super) fn for_damage(simulation: &Simulation) -> Plan {
+        use Workload::{
+            CompactionAndRetention, ConsumerGroup, DeleteRecords, ShareGroup, Transactions,
+        };
+        let mut plan = Plan::draw(simulation, Layout::Combined);
+        plan.workloads = subset(
+            simulation,
+            &[ConsumerGroup, DeleteRecords, ShareGroup, Transactions],
+            2,
+        );
+        plan.workloads.push(CompactionAndRetention);
+        if simulation.below(4) == 0 {
+            return plan.tiered(simulation);
+        }
+        plan
+    }
+
     /// Replaces the plan's workloads with one.
     pub(super) fn with_only(mut self, workload: Workload) -> Plan {
         self.workloads = vec![workload];
@@ -258,6 +284,7 @@ impl Plan {
             has_racks: simulation.below(3) == 0,
             has_tiny_pools: simulation.below(2) == 0,
             unusual: unusual.collect(),
+            has_one_directory: None,
             store: None,
         }
     }
@@ -320,6 +347,14 @@ impl Plan {
         let mut settings: Vec<(&str, &str)> = unusual.iter().copied().chain(flush).collect();
         let is_overridden = |key| unusual.iter().any(|(unusual, _)| *unusual == key);
         settings.extend(COMMON.iter().filter(|(key, _)| !is_overridden(*key)));
+        if self.has_one_directory == Some(id) {
+            settings.retain(|(key, _)| *key != "log.dirs");
+            settings.push(("log.dirs", "/one"));
+        }
+        let floor = FLOOR_BYTES.to_string();
+        if self.faults.contains(&Fault::FillingDisks) {
+            settings.push(("milena.disk.free.bytes.min", &floor));
+        }
         let registry = format!("{}:8081", host(id));
         if self.has(Workload::SchemaRegistry) {
             settings.extend([
