@@ -42,7 +42,7 @@ CORE = ["librdkafka", "java", "durability", "failover", "transactions"]
 # Suites that need a cluster, and suites that talk to a single broker regardless of leadership.
 FOR_CLUSTERS = ["health", "lag-cluster", "failover", "rolling", "membership", "controllers", "share-cluster", "random-requests-cluster"]
 FOR_ONE_BROKER = ["lag", "problems", "operations", "ephemeral", "recovery", "runbooks", "ask", "waits", "importing", "sasl", "tls", "logins", "commands", "console", "tiering",
-                  "tier-stores", "tier-recovery", "hold", "console-access", "registry", "random-requests"]
+                  "tier-stores", "tier-recovery", "hold", "healing", "console-access", "registry", "random-requests"]
 # Checks that assume a single broker, by suite. They are skipped on a cluster.
 CHECKS_FOR_ONE_BROKER = {
     "kcat": ["metadata of the cluster lists this broker as controller"],
@@ -139,17 +139,17 @@ def script(name):
     return suite
 
 
-def debian(program):
-    """Make sure that a program is installed. Its Debian package must have the same name."""
+def debian(program, package=None):
+    """Make sure that a program is installed. By default, its Debian package has the same name."""
     if shutil.which(program):
         return
     if os.geteuid() != 0 or not shutil.which("apt-get"):
-        raise Missing(f"needs {program} (Debian: apt-get install {program})")
+        raise Missing(f"needs {program} (Debian: apt-get install {package or program})")
     try:
-        quiet(["apt-get", "install", "-y", "-qq", program])
+        quiet(["apt-get", "install", "-y", "-qq", package or program])
     except subprocess.CalledProcessError:
         quiet(["apt-get", "update", "-qq"])
-        quiet(["apt-get", "install", "-y", "-qq", program])
+        quiet(["apt-get", "install", "-y", "-qq", package or program])
 
 
 def kcat():
@@ -323,6 +323,21 @@ def minio() -> None:
         raise Missing(str(error)) from None
 
 
+def with_volumes(name: str) -> tuple[list[str], dict[str, str]]:
+    """The suite gets a mount namespace, so that its file systems end with it."""
+    if os.geteuid() != 0 or not os.path.exists("/dev/loop-control"):
+        raise Missing("needs root and loop devices")
+    debian("mkfs.ext4", "e2fsprogs")
+    debian("mkfs.xfs", "xfsprogs")
+    command, environment = script(name)()
+    return ["unshare", "--mount", *command], environment
+
+
+def healing() -> tuple[list[str], dict[str, str]]:
+    debian("faketime")
+    return with_volumes("healing")
+
+
 def problems() -> tuple[list[str], dict[str, str]]:
     minio()
     needs("openssl")
@@ -426,7 +441,8 @@ SUITES = {
     "controllers": with_jars("controllers"),
     "client-metrics": with_jars("client_metrics"),
     "recovery": script("recovery"),
-    "runbooks": script("runbooks"),
+    "runbooks": lambda: with_volumes("runbooks"),
+    "healing": healing,
     "hold": script("hold"),
     "importing": with_jars("importing"),
     "ask": ask,

@@ -281,8 +281,9 @@ with check("no schema id is issued twice after the loss of the only replica's di
     lost = node.data_dir / "b"
     true((lost / "_schemas-0").exists(), "_schemas is on the metadata disk")
     shutil.rmtree(lost)
+    # As the manuals of earlier releases describe it, and with a tab.
     known = node.data_dir / "a/milena-log-dirs"
-    known.write_text(known.read_text().replace(str(lost), "gone"))
+    known.write_text(known.read_text().replace(f" {lost}", "\tgone"))
     start(node)
     schemas.register(node)
 

@@ -181,6 +181,7 @@ with check("revoked credentials and a hanging bucket are reported, with the read
     wait_until("the log has the end", lambda: "cleared [uploads-stalled]" in node.output())
     node.stop()
     node.start()
+    milena(node.bootstrap, *HEALTH, *WAIT)
     store.pause()
     consumer.assign([TopicPartition("cold", 0, 0)])
     has(wait_for_problem(node, "object-store", "reads")["message"], "hangs")

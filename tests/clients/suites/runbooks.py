@@ -1,6 +1,5 @@
 """Every runbook is followed as typed, from the worst state that it covers, and the records are counted afterwards."""
 import contextlib
-import json
 import os
 import re
 import shutil
@@ -14,9 +13,12 @@ from confluent_kafka import Producer
 from checks import check, equal, finish, has, true
 from harness import Node, start, wait_until
 from runbook import COMMANDS, PARTITIONS, TYPED, Site, lose_power, restart, start_with_hold, typed
+from volumes import SIZES, flood, small_cluster
 
 OFFLINE = "A partition is offline"
 FULL = "A disk is full"
+DAMAGED = "A log is damaged"
+OTHER_DISK = "One of several disks"
 METADATA_DISK = "The only disk, or the metadata disk"
 QUORUM = "The quorum is lost"
 MAJORITY = "A majority of the voters have lost their disks"
@@ -276,10 +278,12 @@ with check("a node that loses its metadata disk keeps the partitions of its othe
 
     # One of several disks: the intact one has the metadata.
     lose_power(three)
+    lost = {"/data/disk2": three.data_dir / "b"}
+    has(site.type(OTHER_DISK, "--execute", three, status=1, values=lost), "is not lost")
     shutil.rmtree(three.data_dir / "b")
     (three.data_dir / "b").mkdir()
-    known = three.data_dir / "a/milena-log-dirs"
-    known.write_text(known.read_text().replace(str(three.data_dir / "b"), "gone"))
+    has(site.type(OTHER_DISK, "server.properties", three), f"missing  {three.data_dir}/b")
+    site.type(OTHER_DISK, "--execute", three, values=lost)
     start(three)
     has(three.output(), "formatted the log directory", "partitions were recreated empty")
     site.wait_until_healthy()
@@ -355,16 +359,23 @@ with cluster("routine", COMBINED, UNVERIFIED) as site:
         committed = site.shell("milena consume --topic orders --from-beginning --until-end --isolation-level read_committed")
         equal(sorted(re.findall(r"order-\d+|hanging|never committed", committed)), sorted(site.values), "the committed records")
 
-    with check("the commands for a full disk free space"):
-        site.shell("milena topics --create --topic scratch")
-        has(site.type(FULL, "--broker-list 3"), "usableBytes", "orders-0")
-        site.type(FULL, "--remove-strays")
-        site.type(FULL, "--offset 5000000", values={"5000000": 50})
-        site.type(FULL, "retention.bytes=10737418240")
-        site.type(FULL, "--topic scratch")
-        site.type(FULL, "--wait 600")
-        offsets = json.loads(site.shell("milena offsets --topic orders --time earliest --output json"))
-        equal(sorted(entry["offset"] for entry in offsets), [0, 0, 50], "the start offsets")
+    with check("a scrub shows that the logs are intact"):
+        has(site.type(DAMAGED, "--broker-list 3"), "no damage")
+
+for kind in SIZES:
+    with check(f"each remedy for a full disk lets writes resume on {kind}"), small_cluster("full", kind) as site:
+        fill(site)
+        site.shell("milena topics --create --topic scratch --partitions 1")
+        for ending, values in (("--offset 5000000", {"orders": "scratch", "--offset 5000000": "--offset=-1"}),
+                               ("retention.ms=3600000", {"orders": "scratch", "3600000": 1000}), ("--topic scratch", {})):
+            site.shell("milena configs --alter --topic scratch --add-config retention.ms=-1")
+            with flood(site, "scratch", 1):
+                has(site.type(FULL, "--broker-list 3"), "usableBytes", "scratch-0")
+                site.type(FULL, "--remove-strays")
+            site.type(FULL, ending, values=values)
+            site.produce(10)
+            site.type(FULL, "--wait 600")
+        site.verify()
 
 with check("a limit that is reached is raised without a restart"):
     with cluster("limit", COMBINED[:1], {"milena.groups.max": "1", "default.replication.factor": "1", "min.insync.replicas": "1"}) as site:
