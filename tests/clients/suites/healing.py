@@ -108,7 +108,8 @@ for kind in SIZES:
         del writer
         has(health, "growing fastest: flood")
         site.shell(EXPIRE)
-        wait_for_empty(site, "flood-*/*.log")
+        # A former leader keeps its uncommitted records in `truncated`.
+        wait_for_empty(site, "data/flood-*/*.log")
         site.produce(10)
         site.wait_until_healthy()
         site.verify()

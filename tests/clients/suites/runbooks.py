@@ -371,7 +371,7 @@ for kind in SIZES:
             site.shell("milena configs --alter --topic scratch --add-config retention.ms=-1")
             with flood(site, "scratch", 1):
                 has(site.type(FULL, "--broker-list 3"), "usableBytes", "scratch-0")
-                site.type(FULL, "--remove-strays")
+                site.type(FULL, "--remove-strays", values={"--remove-strays": "--remove-strays --execute"})
             site.type(FULL, ending, values=values)
             site.produce(10)
             site.type(FULL, "--wait 600")
