@@ -29,6 +29,7 @@ use milena_wire::model::{
 };
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+const SOURCE_TIMEOUT: Duration = Duration::from_secs(5);
 const SOURCE_BACKOFF: Duration = Duration::from_secs(20);
 const READ_BYTES: u64 = 1 << 20;
 
@@ -122,11 +123,20 @@ impl Replacement {
         let source = self.parts.connect(*source)?;
         let end = self.log.gauges.high_watermark();
         let mut offset = self.log.reader.log_start_offset();
+        let mut progressed = Instant::now();
         while offset < end {
             let request = requests::read(self.key, offset, READ_BYTES);
             let batches =
                 requests::batches(source.send_encoded(request, self.parts.timeout).await).ok()?;
-            let next = requests::offsets(&batches).map_or(end, |(_, next)| next);
+            // The source lags, or withholds a damaged batch while it hopes for a repair.
+            let Some((_, next)) = requests::offsets(&batches) else {
+                if progressed.elapsed() > SOURCE_TIMEOUT {
+                    return None;
+                }
+                sleep(POLL_INTERVAL).await;
+                continue;
+            };
+            progressed = Instant::now();
             offset = next.max(offset + 1).max(self.log.reader.log_start_offset());
         }
         Some(())

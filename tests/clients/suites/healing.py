@@ -71,6 +71,14 @@ def begin_transaction(site: Site, timeout_ms: int = 60_000) -> Producer:
     return producer
 
 
+def write_batch(site: Site, topic: str, **records: str) -> bool:
+    producer = Producer({"bootstrap.servers": bootstrap(site), "linger.ms": 1000, "log_level": 0})
+    producer.list_topics(topic, 30)
+    for key, value in records.items():
+        producer.produce(topic, value, key, partition=0)
+    return producer.flush(60) == 0
+
+
 def wait_for_empty(site: Site, pattern: str) -> None:
     find = f"find {' '.join(str(node.data_dir) for node in site.nodes)} -path '*/{pattern}' -size +0 2>/dev/null"
     wait_until(f"no node has {pattern}", lambda: not site.shell(find, status=None).strip(), seconds=30)
@@ -207,6 +215,28 @@ with check("a damaged batch of __consumer_offsets that the others have compacted
     site.wait_until_healthy()
     site.shell(ELECT)
     true(bool(re.search(r"orders +0 +7 ", site.shell("milena groups --describe --group billing"))), "the offset is lost")
+
+with check("a damaged replica is kept while the only other one is damaged elsewhere"), \
+        cluster("pair", {**COMPACTING, "log.cleaner.backoff.ms": "3600000"}) as site:
+    one, two, _ = site.nodes
+    site.shell("milena topics --create --topic pair --replica-assignment 1:2 --config cleanup.policy=compact")
+    first, second = (node.data_dir / f"pair-0/{FIRST_SEGMENT}.log" for node in (one, two))
+    original = two.config.read_text()
+    two.config.write_text(original + "log.cleaner.backoff.ms=200\n")
+    restart(two)
+    write_batch(site, "pair", a="oldest")
+    write_batch(site, "pair", c="intact on both nodes " * 10)
+    write_batch(site, "pair", a="outdated", b="current")
+    wait_until("node 2 has compacted", lambda: write_batch(site, "pair", a="new") and re.findall(b"outdated|current", second.read_bytes()) == [b"current"])
+    two.config.write_text(original)
+    restart(two)
+    site.wait_until_healthy()
+    lead_again(site)
+    flip(first, first.read_bytes().index(b"oldest"))
+    flip(second, second.read_bytes().index(b"current"))
+    site.shell(f"{SCRUB} --broker-list 1", status=1)
+    site.wait_for(HEALTH, "node 1: a damaged replica is kept")
+    true(any(b"current" in it.read_bytes() for it in first.parent.glob("*.log")), "node 1 has given up the only intact copy of a record")
 
 with check("a follower or leader that is a month ahead deletes nothing"), cluster("clock", {"log.retention.check.interval.ms": "200"}) as site:
     control_clocks(site)
