@@ -6,6 +6,8 @@
 
 use std::path::Path;
 
+use crc_fast::{CrcAlgorithm, Digest};
+
 use crate::StorageError;
 use crate::disk::{Disk, OpenMode, read_whole};
 use milena_wire::codec::digest;
@@ -24,6 +26,15 @@ pub(crate) struct CheckedFile {
 pub(crate) fn matches(bytes: &[u8], checksum: u64) -> bool {
     let covered = bytes.get(..(checksum >> 32) as usize);
     covered.is_some_and(|covered| digest(covered) == checksum)
+}
+
+/// Returns the checksum of a content after `appended` was added to it. That of no content is 0.
+pub(crate) fn extend(checksum: u64, appended: &[u8]) -> u64 {
+    let state = u64::from(!(checksum as u32));
+    let mut crc = Digest::new_with_init_state(CrcAlgorithm::Crc32Iscsi, state);
+    crc.update(appended);
+    let length = (checksum >> 32) + appended.len() as u64;
+    (length << 32) | u64::from(crc.finalize() as u32)
 }
 
 impl CheckedFile {
@@ -124,6 +135,13 @@ mod tests {
     use crate::disk::seeded::SeededDisk;
 
     const TEXT: &[u8] = b"0\n1\norders 0 100\n";
+
+    #[test]
+    fn an_extended_checksum_equals_that_of_the_whole_content() {
+        for at in 0..TEXT.len() {
+            assert_eq!(extend(digest(&TEXT[..at]), &TEXT[at..]), digest(TEXT));
+        }
+    }
 
     #[test]
     fn every_flipped_bit_is_detected_and_an_editable_file_is_restored() {

@@ -257,6 +257,7 @@ impl Log {
             epochs: recovered.epochs,
             damages,
             inspection_generation: 0,
+            summaries: Default::default(),
             cache_window: Default::default(),
         };
         let latest = view.epochs.latest();

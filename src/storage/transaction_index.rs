@@ -6,6 +6,8 @@
 //! offset, and the file always matches the entries in memory. A file that does not match its
 //! checksum keeps that checksum through all changes, until it is rebuilt.
 
+pub(crate) mod summary;
+
 use std::io::IoSlice;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::io::IoSlice;
 use std::os::fd::BorrowedFd;
 use std::path::Path;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
@@ -19,6 +20,7 @@ type Counts = BTreeMap<&'static str, u64>;
 pub struct CountingDisk {
     inner: Arc<dyn Disk>,
     counts: Arc<Mutex<Counts>>,
+    bytes: Arc<AtomicUsize>,
 }
 
 impl CountingDisk {
@@ -26,12 +28,18 @@ impl CountingDisk {
         CountingDisk {
             inner,
             counts: Arc::default(),
+            bytes: Arc::default(),
         }
     }
 
     /// Returns the counts and resets them.
     pub fn take(&self) -> Counts {
         std::mem::take(&mut self.counts.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Returns the number of bytes read and written, and resets it.
+    pub fn take_bytes(&self) -> usize {
+        self.bytes.swap(0, Ordering::Relaxed)
     }
 
     fn count(&self, call: &'static str) {
@@ -59,7 +67,11 @@ impl Disk for CountingDisk {
         self.count("open");
         let file = self.inner.open(path, mode)?;
         let counts = Arc::clone(&self.counts);
-        Ok(Arc::new(CountingFile { file, counts }))
+        Ok(Arc::new(CountingFile {
+            file,
+            counts,
+            bytes: Arc::clone(&self.bytes),
+        }))
     }
 
     fn exists(&self, path: &Path) -> Result<bool, StorageError> {
@@ -110,6 +122,7 @@ impl Disk for CountingDisk {
 struct CountingFile {
     file: Arc<dyn DiskFile>,
     counts: Arc<Mutex<Counts>>,
+    bytes: Arc<AtomicUsize>,
 }
 
 impl DiskFile for CountingFile {
@@ -120,11 +133,14 @@ impl DiskFile for CountingFile {
 
     fn read_at(&self, buffer: &mut [u8], position: u64) -> Result<usize, StorageError> {
         count(&self.counts, "read");
+        self.bytes.fetch_add(buffer.len(), Ordering::Relaxed);
         self.file.read_at(buffer, position)
     }
 
     fn write_at(&self, slices: &[IoSlice<'_>], position: u64) -> Result<(), StorageError> {
         count(&self.counts, "write");
+        self.bytes
+            .fetch_add(slices.iter().map(|it| it.len()).sum(), Ordering::Relaxed);
         self.file.write_at(slices, position)
     }
 

@@ -107,8 +107,10 @@ impl Log {
             return Ok(());
         }
         log::info!("rebuilding {} from its segment", path.display());
-        TransactionIndex::overwrite(disk, &path, &entries)?;
+        let written = TransactionIndex::overwrite(disk, &path, &entries);
         let mut view = self.shared.view();
+        view.abort_summaries().invalidate(base_offset);
+        written?;
         if let Some(at) = view.segments.position_of(base_offset) {
             view.segments.change(|all| all[at].has_aborted = true);
         }

@@ -4,13 +4,13 @@
 use std::sync::Arc;
 
 use crate::StorageError;
-use crate::disk::Disk;
 use crate::producer_state::batches::{marker_of, note};
 use crate::producer_state::{
     ProducerBatch, ProducerMemory, ProducerShare, RecentBatch, SequenceError, Verdict,
     snapshot_path, write_snapshot,
 };
-use crate::segment::names::{FileKind, FileName};
+use crate::segment::names::FileKind;
+use crate::transaction_index::summary::{self, Summary};
 use crate::transaction_index::{AbortedTransaction, TransactionIndex};
 use milena_wire::model::{LeaderEpoch, Offset, Timestamp};
 use milena_wire::record::{BatchHeader, ValidBatch};
@@ -125,23 +125,53 @@ impl Log {
         base_offset: Offset,
         entry: AbortedTransaction,
     ) -> Result<(), StorageError> {
-        let disk: Arc<dyn Disk> = Arc::clone(&self.shared.disk);
-        let name = FileName::live(base_offset, FileKind::TransactionIndex).to_string();
-        let path = self.shared.directory.join(name);
-        let mut index = match TransactionIndex::open(&*disk, path.clone(), base_offset) {
-            Err(StorageError::Corrupt { .. }) => {
-                self.rebuild_transaction_index(base_offset)?;
-                TransactionIndex::open(&*disk, path, base_offset)?
-            }
-            index => index?,
-        };
+        let path = self.shared.path(base_offset, FileKind::TransactionIndex);
+        let checksum = self
+            .shared
+            .view()
+            .abort_summaries()
+            .get(base_offset)
+            .and_then(|it| it.checksum_before(&entry));
         // The removal of a partial entry must be flushed too.
         self.directory_dirty = true;
-        self.note_unflushed(index.path());
-        index.append(&*disk, entry)?;
+        self.note_unflushed(&path);
+        if let Some(checksum) = checksum
+            && summary::append(&*self.shared.disk, &path, checksum, &entry)?
+        {
+            self.shared
+                .view()
+                .abort_summaries()
+                .note_append(base_offset, checksum, &entry);
+        } else {
+            self.load_index_and_append(base_offset, entry)?;
+        }
         if let Some(info) = self.shared.view().segments.last_mut() {
             info.has_aborted = true;
         }
+        Ok(())
+    }
+
+    /// Appends to a transaction index that has no valid summary, and builds one.
+    fn load_index_and_append(
+        &self,
+        base_offset: Offset,
+        entry: AbortedTransaction,
+    ) -> Result<(), StorageError> {
+        let disk = &*self.shared.disk;
+        let path = self.shared.path(base_offset, FileKind::TransactionIndex);
+        let mut index = match TransactionIndex::open(disk, path.clone(), base_offset) {
+            Err(StorageError::Corrupt { .. }) => {
+                self.rebuild_transaction_index(base_offset)?;
+                TransactionIndex::open(disk, path, base_offset)?
+            }
+            index => index?,
+        };
+        index.append(disk, entry)?;
+        let summary = Summary::of(index.entries());
+        let mut view = self.shared.view();
+        let summaries = view.abort_summaries();
+        summaries.invalidate(base_offset);
+        summaries.insert(base_offset, summary, summaries.version());
         Ok(())
     }
 
@@ -183,11 +213,8 @@ pub(super) fn cut_transaction_index(
     base_offset: Offset,
     offset: Offset,
 ) -> Result<(), StorageError> {
-    let name = FileName::live(base_offset, FileKind::TransactionIndex).to_string();
-    TransactionIndex::cut(
-        &*shared.disk,
-        shared.directory.join(name),
-        base_offset,
-        offset,
-    )
+    let path = shared.path(base_offset, FileKind::TransactionIndex);
+    let cut = TransactionIndex::cut(&*shared.disk, path, base_offset, offset);
+    shared.view().abort_summaries().invalidate(base_offset);
+    cut
 }

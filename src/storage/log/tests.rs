@@ -1,5 +1,6 @@
 //! Tests of [`Log`], mostly on an in-memory disk that can simulate a power loss.
 
+mod abort_lookups;
 mod append;
 mod append_run;
 mod cache_trim;

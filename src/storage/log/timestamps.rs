@@ -14,6 +14,7 @@ use crate::segment::names::{FileKind, FileName};
 use crate::segment::scan::Located;
 use crate::segment::search::SegmentSearch;
 use crate::time_index::{self, TimeEntry};
+use crate::transaction_index::summary::Summary;
 use crate::transaction_index::{AbortedTransaction, TransactionIndex};
 use milena_wire::model::{LeaderEpoch, Offset, Timestamp};
 use milena_wire::record::{Scratch, records};
@@ -125,15 +126,49 @@ impl LogReader {
             let Some((_, segment)) = next else {
                 return Ok(found);
             };
-            let index = self.transaction_index(segment.base_offset);
-            if let Err(StorageError::Corrupt { .. }) = index {
-                self.shared.suspect(segment.base_offset);
-            }
-            if index?.collect(from, upper, &mut found) {
+            if self.collect_aborted(segment.base_offset, from, upper, &mut found)? {
                 return Ok(found);
             }
             searched = Some(segment.base_offset);
         }
+    }
+
+    /// Like [`TransactionIndex::collect`]. It reads the whole index only if it has no valid summary.
+    fn collect_aborted(
+        &self,
+        segment: Offset,
+        from: Offset,
+        upper: Offset,
+        found: &mut Vec<AbortedTransaction>,
+    ) -> Result<bool, StorageError> {
+        let shared = &self.shared;
+        let lookup = shared
+            .view()
+            .abort_summaries()
+            .get(segment)
+            .map(|it| it.plan(from, upper));
+        if let Some(lookup) = lookup {
+            let path = shared.path(segment, FileKind::TransactionIndex);
+            if let Some(entries) = lookup.read(&*shared.disk, &path)? {
+                found.extend(entries);
+                return Ok(lookup.is_last);
+            }
+            shared.view().abort_summaries().invalidate(segment);
+        }
+        let version = shared.view().abort_summaries().version();
+        let index = self.transaction_index(segment);
+        if let Err(StorageError::Corrupt { .. }) = index {
+            shared.suspect(segment);
+        }
+        let index = index?;
+        if index.file().is_some() {
+            let summary = Summary::of(index.entries());
+            shared
+                .view()
+                .abort_summaries()
+                .insert(segment, summary, version);
+        }
+        Ok(index.collect(from, upper, found))
     }
 
     fn transaction_index(&self, base_offset: Offset) -> Result<TransactionIndex, StorageError> {

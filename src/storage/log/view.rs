@@ -12,6 +12,7 @@ use crate::offset_index::OffsetEntry;
 use crate::scrub::walk::Extent;
 use crate::segment::list::SegmentList;
 use crate::time_index::TimeEntry;
+use crate::transaction_index::summary::Summaries;
 use milena_wire::model::Offset;
 
 use super::damaged_ranges::Damages;
@@ -38,6 +39,8 @@ pub(super) struct View {
     /// Incremented by truncations and compaction swaps, which invalidate running inspections.
     pub(super) inspection_generation: u32,
     pub(super) cache_window: CacheWindow,
+    /// Accessed through [`View::abort_summaries`].
+    pub(super) summaries: Summaries,
 }
 
 /// The cached state of the end of the active segment.
@@ -118,6 +121,16 @@ impl Tail {
 }
 
 impl View {
+    /// Returns the summaries of the current segments' transaction indexes.
+    pub(super) fn abort_summaries(&mut self) -> &mut Summaries {
+        let first = self
+            .segments
+            .first()
+            .map_or(Offset::ZERO, |it| it.base_offset);
+        self.summaries.follow(self.inspection_generation, first);
+        &mut self.summaries
+    }
+
     /// Returns the index of the segment that contains `offset`, or else of the first segment.
     pub(super) fn segment_at(&self, offset: Offset) -> Option<usize> {
         if self.segments.is_empty() {

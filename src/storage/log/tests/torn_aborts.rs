@@ -7,7 +7,7 @@ use crate::disk::OpenMode;
 use crate::transaction_index::ENTRY_SIZE;
 use milena_wire::record::EndTransactionMarker;
 
-fn begin(fixture: &mut Fixture, producer: i64, sequence: i32) {
+pub(super) fn begin(fixture: &mut Fixture, producer: i64, sequence: i32) {
     let builder = BatchBuilder::new().producer(ProducerId(producer), ProducerEpoch(0), sequence);
     let mut builder = builder.transactional();
     builder.append(NOW, None, Some(b"x"), &[]);
@@ -15,7 +15,7 @@ fn begin(fixture: &mut Fixture, producer: i64, sequence: i32) {
     fixture.append(&ValidBatch::from_builder(built, &mut Default::default()).unwrap());
 }
 
-fn end(fixture: &mut Fixture, producer: i64, committed: bool) {
+pub(super) fn end(fixture: &mut Fixture, producer: i64, committed: bool) {
     let marker = EndTransactionMarker {
         committed,
         coordinator_epoch: 0,
