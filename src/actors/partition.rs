@@ -288,7 +288,12 @@ impl PartitionActor {
             (Some(Caller::Writer(slot, _)), other) => slot.reply(Err(WriteError::Ended(other))),
             (Some(Caller::PendingDelete(slot, start)), WriteOutcome::Done) => {
                 if let Some(dir) = self.dirs.directory_of(&self.name) {
-                    milena_net::spawn(reply_after_log_start_checkpoint(dir, start, slot));
+                    milena_net::spawn(reply_after_log_start_checkpoint(
+                        dir,
+                        self.name.clone(),
+                        start,
+                        slot,
+                    ));
                 }
             }
             (Some(Caller::PendingDelete(slot, _)), WriteOutcome::LeaderChanged) => {
@@ -440,10 +445,11 @@ impl Handler<FromLog> for PartitionActor {
 /// do not reappear after a crash.
 async fn reply_after_log_start_checkpoint(
     dir: Arc<LogDir>,
+    name: TopicPartition,
     start: Offset,
     slot: Slot<Result<Offset, DeleteRecordsError>>,
 ) {
-    if let Err(error) = dir.logs.checkpoint_bounds().await {
+    if let Err(error) = dir.logs.checkpoint_log_start(&name).await {
         // Reply anyway, as Kafka does. The next periodic checkpoint writes it.
         log::warn!("could not checkpoint the new log start offset: {error}");
     }

@@ -100,7 +100,7 @@ impl Checkpoints {
 
 /// Returns the offset at which each partition's first leader epoch starts. It follows the log start
 /// offset with the next append, flush or clean shutdown.
-fn starts_of_epochs(
+pub(super) fn starts_of_epochs(
     disk: &dyn Disk,
     directory: &Path,
 ) -> Result<BTreeMap<TopicPartition, Offset>, StorageError> {

@@ -20,6 +20,8 @@ pub mod leader_epochs;
 mod log;
 mod log_config;
 pub mod log_dir;
+#[doc(hidden)]
+pub mod log_starts;
 mod offset_index;
 #[doc(hidden)]
 pub mod own_file;

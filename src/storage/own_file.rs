@@ -19,6 +19,7 @@ pub enum OwnFile {
     ClosedLogs,
     DamagedRanges,
     LogDirs,
+    LogStarts,
     ScrubProgress,
     SegmentTimes,
     TierStore,
@@ -26,12 +27,13 @@ pub enum OwnFile {
 }
 
 impl OwnFile {
-    pub(crate) const ALL: [OwnFile; 9] = [
+    pub(crate) const ALL: [OwnFile; 10] = [
         OwnFile::BootId,
         OwnFile::CheckpointTopics,
         OwnFile::ClosedLogs,
         OwnFile::DamagedRanges,
         OwnFile::LogDirs,
+        OwnFile::LogStarts,
         OwnFile::ScrubProgress,
         OwnFile::SegmentTimes,
         OwnFile::TierStore,
@@ -45,6 +47,7 @@ impl OwnFile {
             OwnFile::ClosedLogs => "milena-closed-logs",
             OwnFile::DamagedRanges => "milena-damaged-ranges",
             OwnFile::LogDirs => "milena-log-dirs",
+            OwnFile::LogStarts => "milena-log-starts",
             OwnFile::ScrubProgress => "milena-scrub-progress",
             OwnFile::SegmentTimes => "milena-segment-times",
             OwnFile::TierStore => "milena-tier-store",

@@ -1,19 +1,23 @@
 //! Computes and writes the checkpoint files of a log directory.
 //!
-//! They are written periodically, after a log start offset moves, and at the end of a clean
-//! shutdown. Invariant: one write runs at a time, on a disk thread, and contains the values from
-//! when it began.
+//! They are written periodically, after a truncation, and at the end of a clean shutdown. In
+//! between, a small file has the log start offsets that have risen. Invariant: one write runs at a
+//! time, on a disk thread, and contains the values from when it began.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::open_logs::OpenLogs;
 use crate::log::device::{Device, lock};
 use milena_storage::checkpoint_topics::{self, CheckpointTopics};
+use milena_storage::log_starts::{self, LogStart, LogStarts};
 use milena_storage::{Checkpoints, StorageError};
 use milena_wire::CollectTree as _;
 use milena_wire::model::{Offset, TopicPartition};
+
+/// The number of entries in `milena-log-starts` above which the checkpoints are written instead.
+const RISEN_STARTS_MAX: usize = 1_000;
 
 impl OpenLogs {
     /// Writes the checkpoints that changed, or all of them if `force` is set. Blocks.
@@ -23,6 +27,8 @@ impl OpenLogs {
     pub fn write_checkpoints(&self, force: bool) -> Result<(), StorageError> {
         self.device().fail_if_gone();
         let mut written = lock(&self.written);
+        let mut starts = lock(&self.written_starts);
+        let force = force || starts.is_none();
         if force || !self.matches_files(&written) {
             let current = self.checkpoints();
             self.refuse_if_offline()?;
@@ -31,6 +37,10 @@ impl OpenLogs {
             current.write(before, device.disk().as_ref(), device.path())?;
             *written = current;
         }
+        if starts.take().is_none_or(|starts| !starts.is_empty()) {
+            log_starts::remove(self.device().disk().as_ref(), self.device().path())?;
+        }
+        *starts = Some(LogStarts::new());
         self.device().note_checkpoint();
         self.write_topics(&written)
     }
@@ -92,6 +102,76 @@ impl OpenLogs {
         write_checkpoints(Arc::clone(self), false).await?;
         *kept = upto;
         Ok(())
+    }
+
+    /// Makes the log start offset of a partition durable, at a cost that does not depend on the
+    /// number of logs. Calls that arrive during a write share the next one.
+    ///
+    /// # Errors
+    /// As [`OpenLogs::write_checkpoints`].
+    pub(crate) async fn checkpoint_log_start(
+        self: &Arc<Self>,
+        name: &TopicPartition,
+    ) -> Result<(), StorageError> {
+        lock(&self.moved_starts).insert(name.clone());
+        let _turn = self.bounds_kept.lock().await;
+        if !lock(&self.moved_starts).contains(name) {
+            return Ok(());
+        }
+        let names = std::mem::take(&mut *lock(&self.moved_starts));
+        let retried = names.clone();
+        let logs = Arc::clone(self);
+        let write = move || {
+            if !logs.write_log_starts(&names)? {
+                logs.write_checkpoints(false)?;
+            }
+            Ok(())
+        };
+        let written = self.device().run(write).await;
+        written.inspect_err(|_| lock(&self.moved_starts).extend(retried))
+    }
+
+    /// Adds logs to `milena-log-starts`. Returns `false` if the checkpoints must be written instead,
+    /// for example because they do not have one of the logs yet. Blocks.
+    fn write_log_starts(&self, names: &BTreeSet<TopicPartition>) -> Result<bool, StorageError> {
+        let device = self.device();
+        device.fail_if_gone();
+        let written = lock(&self.written);
+        let mut written_starts = lock(&self.written_starts);
+        let Some(mut starts) = written_starts.clone() else {
+            return Ok(false);
+        };
+        let mut has_changed = false;
+        for name in names {
+            let Some(log) = self.open_log(name) else {
+                return Ok(false);
+            };
+            let offset = log.reader.log_start_offset();
+            let checkpointed = written
+                .log_starts
+                .get(name)
+                .copied()
+                .unwrap_or(Offset::ZERO);
+            let durable = starts.get(name).map_or(checkpointed, |it| it.offset);
+            if offset == durable {
+                continue;
+            }
+            let is_checkpointed = |id: &_| lock(&self.written_topics).get(name) == Some(id);
+            match log.topic_id.filter(is_checkpointed) {
+                Some(topic_id) if offset > durable && starts.len() < RISEN_STARTS_MAX => {
+                    starts.insert(name.clone(), LogStart { topic_id, offset });
+                    has_changed = true;
+                }
+                _ => return Ok(false),
+            }
+        }
+        if has_changed {
+            self.refuse_if_offline()?;
+            *written_starts = None;
+            log_starts::write(device.disk().as_ref(), device.path(), &starts)?;
+            *written_starts = Some(starts);
+        }
+        Ok(true)
     }
 
     /// Whether the checkpoint files have an entry for this name, possibly from a deleted log.

@@ -5,7 +5,7 @@
 //! Checkpointing, retention, the cleaner and the scrubber iterate over it. Invariant: nothing
 //! blocks while the registry is locked; only the published offsets of a log are read then.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -18,6 +18,7 @@ use crate::log::LogActor;
 use crate::log::device::{Device, lock};
 use crate::log::gauges::PartitionGauges;
 use milena_storage::checkpoint_topics::CheckpointTopics;
+use milena_storage::log_starts::{self, LogStarts};
 use milena_storage::scrub::{DamagedRanges, read_damaged_ranges};
 use milena_storage::{Checkpoints, LogConfig, LogReader};
 use milena_wire::model::{Offset, TopicId, TopicPartition};
@@ -55,6 +56,11 @@ pub struct OpenLogs {
     pub(super) written: Mutex<Checkpoints>,
     /// The topic ids that were written with them. It is locked after `written`.
     pub(super) written_topics: Mutex<CheckpointTopics>,
+    /// The contents of `milena-log-starts`. `None` after a failed write, or if the previous run left
+    /// the file: all checkpoints must then be written. It is locked after `written`.
+    pub(super) written_starts: Mutex<Option<LogStarts>>,
+    /// The partitions whose log start offset waits for a write.
+    pub(super) moved_starts: Mutex<BTreeSet<TopicPartition>>,
     /// The number of `checkpoint_bounds` calls. `bounds_kept` is how many of them a completed write
     /// covers.
     pub(super) bounds_moved: AtomicU64,
@@ -68,7 +74,10 @@ impl OpenLogs {
         checkpoints: &Checkpoints,
         topics: CheckpointTopics,
     ) -> OpenLogs {
+        let has_starts = log_starts::exists(device.disk().as_ref(), device.path()).unwrap_or(true);
         OpenLogs {
+            written_starts: Mutex::new((!has_starts).then(LogStarts::new)),
+            moved_starts: Mutex::default(),
             by_name: Mutex::default(),
             future: Mutex::default(),
             cleaned: Mutex::default(),

@@ -15,7 +15,7 @@ use milena_storage::disk::{Disk, DiskFile};
 use milena_storage::log_dir::{
     self, CleanShutdown, DirectoryRole, KnownDirectories, MetaProperties, Owner, QUORUM_DIRECTORY,
 };
-use milena_storage::{Checkpoints, StorageError};
+use milena_storage::{Checkpoints, StorageError, log_starts};
 use milena_wire::CollectTree as _;
 use milena_wire::model::{BrokerId, ClusterId, DirectoryId, TopicPartition, Uuid};
 
@@ -353,10 +353,16 @@ fn take(
 ) -> Result<OpenedDirectory, StorageError> {
     let clean_shutdown = log_dir::take_clean_shutdown(disk, path)?;
     let mut is_damaged = false;
-    let checkpoints = Checkpoints::read(disk, path, |error| {
+    let mut checkpoints = Checkpoints::read(disk, path, |error| {
         log::warn!("{error}; it is rebuilt from the logs, and no record is lost");
         is_damaged = true;
     })?;
+    if clean_shutdown.is_none() {
+        log_starts::apply(disk, path, &mut checkpoints)?;
+    } else if log_starts::exists(disk, path)? {
+        // An earlier release has run since, and may have truncated the logs.
+        log_starts::remove(disk, path)?;
+    }
     if is_damaged {
         unless_full(checkpoints.write(None, disk, path))?;
     }

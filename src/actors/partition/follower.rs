@@ -134,7 +134,7 @@ impl PartitionActor {
         }
         // Checkpoint the lowered recovery point first, or recovery would skip the records appended
         // next.
-        self.reply_after_checkpoint(self.position(end), slot);
+        self.checkpoint_and_reply(self.position(end), true, slot);
         self.apply_effects(ctx);
     }
 
@@ -154,13 +154,25 @@ impl PartitionActor {
         self.reply_after_checkpoint(self.position(self.partition.log_end_offset()), notify);
     }
 
-    /// Replies once the log's start offset and recovery point are checkpointed.
+    /// Replies once the log's start offset is checkpointed.
     fn reply_after_checkpoint(&mut self, position: Position, slot: Slot<FollowerReply>) {
+        self.checkpoint_and_reply(position, self.gauges.is_being_replaced(), slot);
+    }
+
+    /// The checkpoint of a log that `is_truncated` includes its recovery point.
+    fn checkpoint_and_reply(
+        &mut self,
+        position: Position,
+        is_truncated: bool,
+        slot: Slot<FollowerReply>,
+    ) {
+        let name = self.name.clone();
         self.checkpointed_start = position.log_start;
         let dir = self.dirs.directory_of(&self.name);
         milena_net::spawn(async move {
             let kept = match dir {
-                Some(dir) => dir.logs.checkpoint_bounds().await,
+                Some(dir) if is_truncated => dir.logs.checkpoint_bounds().await,
+                Some(dir) => dir.logs.checkpoint_log_start(&name).await,
                 None => Ok(()),
             };
             let kept = kept.map_err(|error| AppendError::Storage(error).into());

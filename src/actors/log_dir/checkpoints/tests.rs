@@ -5,9 +5,13 @@ use std::sync::Arc;
 
 use crate::partition::host::tests::fixture::{DIRECTORY, Fixture, topic};
 use milena_storage::checkpoint::{
-    CLEANER_CHECKPOINT, HIGH_WATERMARK_CHECKPOINT, RECOVERY_POINT_CHECKPOINT, read_offsets,
+    CLEANER_CHECKPOINT, HIGH_WATERMARK_CHECKPOINT, LOG_START_CHECKPOINT, RECOVERY_POINT_CHECKPOINT,
+    read_offsets,
 };
 use milena_storage::disk::MemoryDisk;
+use milena_storage::disk::counting::CountingDisk;
+use milena_storage::disk::seeded::SeededDisk;
+use milena_storage::log_starts;
 use milena_wire::model::{Offset, TopicPartition};
 
 const FILES: [&str; 3] = [
@@ -55,4 +59,64 @@ async fn only_changed_checkpoints_are_written() {
         fixture.disk.exists(&path).unwrap() && entry(&fixture, file).is_none()
     };
     assert!(FILES.iter().all(empty));
+}
+
+#[actix::test]
+async fn delete_records_writes_the_same_bytes_beside_100_logs_as_beside_2() {
+    tokio::time::pause();
+    let mut bytes = Vec::new();
+    for logs in [2, 100] {
+        let disk = CountingDisk::new(Arc::new(MemoryDisk::new()));
+        let topics = Vec::from_iter((1..=logs).flat_map(|id| topic(&format!("t{id}"), id, &[])));
+        let fixture = Fixture::start(Arc::new(disk.clone()), &topics).await;
+        for id in 1..=logs {
+            write_and_delete(&fixture, id, 1).await;
+        }
+        fixture.dir.logs.write_checkpoints(false).unwrap();
+        disk.take_bytes();
+        write_and_delete(&fixture, 1, 2).await;
+        bytes.push(disk.take_bytes());
+    }
+    assert_eq!(bytes[0], bytes[1]);
+}
+
+async fn write_and_delete(fixture: &Fixture, topic: u8, before: i64) {
+    for value in ["a", "b"] {
+        fixture.write(topic, value).await.unwrap();
+    }
+    fixture
+        .delete_records(topic, before)
+        .await
+        .unwrap()
+        .unwrap();
+}
+
+#[actix::test]
+async fn a_deletion_survives_crashes_and_a_clean_stop_leaves_it_in_kafkas_checkpoint() {
+    tokio::time::pause();
+    let disk = SeededDisk::new(1);
+    let topics = [topic("t", 1, &[]), topic("u", 2, &[])].concat();
+    let fixture = Fixture::start(Arc::new(disk.clone()), &topics).await;
+    write_and_delete(&fixture, 2, 1).await;
+    write_and_delete(&fixture, 1, 1).await;
+    write_and_delete(&fixture, 1, 2).await;
+    assert_eq!(entry(&fixture, LOG_START_CHECKPOINT), Some(1));
+
+    let disk = disk.copy(|_| true);
+    let fixture = Fixture::start(Arc::new(disk.clone()), &topics).await;
+    write_and_delete(&fixture, 2, 3).await;
+
+    let disk = disk.copy(|_| true);
+    let fixture = Fixture::start(Arc::new(disk.clone()), &topics).await;
+    assert_eq!(
+        [fixture.log_start(1).await, fixture.log_start(2).await],
+        [2, 3]
+    );
+    write_and_delete(&fixture, 1, 4).await;
+    let directory = Path::new(DIRECTORY);
+    assert!(log_starts::exists(&disk, directory).unwrap());
+    fixture.stop().await;
+    assert!(!log_starts::exists(&disk, directory).unwrap());
+    let starts = read_offsets(&disk, &directory.join(LOG_START_CHECKPOINT)).unwrap();
+    assert_eq!(starts[&TopicPartition::new("t", 0)], Offset(4));
 }

@@ -1,0 +1,142 @@
+//! The `milena-log-starts` file, which has the log start offsets that have risen since the
+//! checkpoints were written. It makes DeleteRecords durable without a rewrite of those.
+//!
+//! Invariant: the file is removed after each write of the checkpoints, so a clean shutdown leaves
+//! none. Earlier releases ignore it, and may recreate a topic, so each entry has its topic id.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::Path;
+
+use crate::checkpoint::{format_by_partition, parse_by_partition};
+use crate::checkpoints::starts_of_epochs;
+use crate::disk::Disk;
+use crate::own_file::OwnFile;
+use crate::partition_metadata::read_partition_metadata;
+use crate::{Checkpoints, StorageError, checkpoint_topics};
+use milena_wire::CollectTree as _;
+use milena_wire::model::{Offset, TopicId, TopicPartition};
+
+/// The entry of one partition.
+#[derive(Debug, Clone, Copy)]
+pub struct LogStart {
+    pub topic_id: TopicId,
+    pub offset: Offset,
+}
+
+impl LogStart {
+    fn parse(text: &str) -> Option<LogStart> {
+        let (id, offset) = text.split_once(':')?;
+        Some(LogStart {
+            topic_id: id.parse().ok()?,
+            offset: Offset(offset.parse().ok()?),
+        })
+    }
+}
+
+impl fmt::Display for LogStart {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:{}", self.topic_id, self.offset)
+    }
+}
+
+/// The content of the file, which has the format of a checkpoint.
+pub type LogStarts = BTreeMap<TopicPartition, LogStart>;
+
+/// Replaces the file durably.
+pub fn write(disk: &dyn Disk, directory: &Path, starts: &LogStarts) -> Result<(), StorageError> {
+    OwnFile::LogStarts.write(disk, directory, format_by_partition(starts).as_bytes())
+}
+
+/// Whether a log directory has the file.
+pub fn exists(disk: &dyn Disk, directory: &Path) -> Result<bool, StorageError> {
+    disk.exists(&OwnFile::LogStarts.path(directory))
+}
+
+/// Removes the file durably.
+pub fn remove(disk: &dyn Disk, directory: &Path) -> Result<(), StorageError> {
+    disk.remove_file_if_present(&OwnFile::LogStarts.path(directory))?;
+    disk.sync_dir(directory)
+}
+
+/// Raises the offsets in `checkpoints` to those of the file. If that is damaged, the leader epochs
+/// of the partitions stand in, as they do for a damaged checkpoint.
+pub fn apply(
+    disk: &dyn Disk,
+    directory: &Path,
+    checkpoints: &mut Checkpoints,
+) -> Result<(), StorageError> {
+    let parse = |text: &str| parse_by_partition(text, LogStart::parse);
+    let starts = match OwnFile::LogStarts.parse(disk, directory, parse) {
+        Ok(None) => return Ok(()),
+        Ok(Some(starts)) => of_current_topics(disk, directory, starts),
+        Err(error @ StorageError::Corrupt { .. }) => {
+            log::warn!("{error}; it is rebuilt from the logs, and no record is lost");
+            starts_of_epochs(disk, directory)?
+        }
+        Err(error) => return Err(error),
+    };
+    for (name, start) in starts {
+        if let Some(high_watermark) = checkpoints.high_watermarks.get_mut(&name) {
+            *high_watermark = start.max(*high_watermark);
+        }
+        let known = checkpoints.log_starts.entry(name).or_insert(start);
+        *known = start.max(*known);
+    }
+    Ok(())
+}
+
+fn of_current_topics(
+    disk: &dyn Disk,
+    directory: &Path,
+    starts: LogStarts,
+) -> BTreeMap<TopicPartition, Offset> {
+    // The loading of the logs reports the errors of both files.
+    let checkpointed = checkpoint_topics::read(disk, directory).unwrap_or_default();
+    let topic_of = |name: &TopicPartition| {
+        let stored = read_partition_metadata(disk, &directory.join(name.to_string()));
+        stored
+            .ok()
+            .flatten()
+            .or_else(|| checkpointed.get(name).copied())
+    };
+    starts
+        .into_iter()
+        .filter(|(name, start)| topic_of(name) == Some(start.topic_id))
+        .map(|(name, start)| (name, start.offset))
+        .collect_tree()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::disk::MemoryDisk;
+
+    #[test]
+    fn an_entry_only_raises_the_start_of_its_own_topic() {
+        const ID: &str = "AQEBAQEBAQEBAQEBAQEBAQ";
+        const OTHER: &str = "AgICAgICAgICAgICAgICAg";
+        let disk = MemoryDisk::new();
+        let directory = Path::new("/logs");
+        disk.create_dir_all(directory).unwrap();
+        for (file, text) in [
+            (
+                OwnFile::CheckpointTopics,
+                format!("0\n3\nt 0 {ID}\nt 1 {ID}\nu 0 {OTHER}\n"),
+            ),
+            (
+                OwnFile::LogStarts,
+                format!("0\n4\nt 0 {ID}:7\nt 1 {ID}:7\nu 0 {ID}:7\nv 0 {ID}:7\n"),
+            ),
+        ] {
+            file.write(&disk, directory, text.as_bytes()).unwrap();
+        }
+        let entry = |index, offset| (TopicPartition::new("t", index), Offset(offset));
+        let mut checkpoints = Checkpoints {
+            log_starts: [entry(1, 9)].into(),
+            ..Checkpoints::default()
+        };
+        apply(&disk, directory, &mut checkpoints).unwrap();
+        assert_eq!(checkpoints.log_starts, [entry(0, 7), entry(1, 9)].into());
+    }
+}
