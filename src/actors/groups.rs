@@ -21,9 +21,10 @@ pub mod router;
 pub mod settings;
 pub mod shard;
 mod share_state;
-pub mod topics;
+mod topics;
 mod txn_verification;
 mod uncommitted_markers;
+mod watchers;
 mod work;
 
 #[cfg(test)]

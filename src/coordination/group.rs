@@ -46,6 +46,7 @@ use streams::StreamsGroup;
 
 use super::config::GroupConfig;
 use super::messages::{ClassicDescription, GroupError, Reply, Request, Summary};
+use super::topic_watch::Interests;
 use super::topics::Topics;
 use super::work::Outcome;
 use super::{GroupStep, Now, Step, Ticket};
@@ -212,6 +213,26 @@ impl Group {
         } else {
             Step::none()
         }
+    }
+
+    /// Returns the topics and regexes for which [`Group::handle_topics_changed`] must be called.
+    pub fn interests(&self) -> Interests {
+        let mut interests = self
+            .kinds
+            .current()
+            .map(Membership::interests)
+            .unwrap_or_default();
+        let topics = &mut interests.topics;
+        topics.extend(
+            self.offsets
+                .topics()
+                .chain(self.offsets.pending_topics())
+                .cloned(),
+        );
+        topics.sort();
+        topics.dedup();
+        topics.shrink_to_fit();
+        interests
     }
 
     /// Handles created, expanded or deleted topics. `topics` is the current metadata. `deleted`

@@ -17,6 +17,7 @@ pub mod share_partition;
 pub mod share_state;
 pub mod timers;
 pub mod topic_access;
+pub mod topic_watch;
 pub mod topics;
 pub mod transaction;
 pub mod work;

@@ -23,6 +23,8 @@ const REPEATED_BYTES_MAX: usize = 256 << 10;
 /// The size of the lazy DFA's state cache, in bytes. Matching is about a thousand times slower for
 /// a pattern whose states do not fit.
 const DFA_CACHE_BYTES_MAX: usize = 32 << 20;
+/// The size limit of a pattern from [`TopicPattern::compact`].
+pub const COMPACT_BYTES_MAX: usize = 32 << 10;
 /// The maximum nesting depth of groups and repetitions.
 const NESTING_MAX: u32 = 250;
 
@@ -80,14 +82,29 @@ pub struct TopicPattern(Regex);
 impl TopicPattern {
     /// Compiles a pattern.
     pub fn new(pattern: &str) -> Result<TopicPattern, PatternError> {
+        let bytes_max = REPEATED_BYTES_MAX + COMPILED_BYTES_PER_BYTE * pattern.len();
+        TopicPattern::compile(pattern, bytes_max, DFA_CACHE_BYTES_MAX)
+    }
+
+    /// Compiles a small pattern that is kept for a long time. It has no cache that could grow, so it
+    /// matches more slowly.
+    pub fn compact(pattern: &str) -> Result<TopicPattern, PatternError> {
+        TopicPattern::compile(pattern, COMPACT_BYTES_MAX, 0)
+    }
+
+    fn compile(
+        pattern: &str,
+        bytes_max: usize,
+        cache_bytes_max: usize,
+    ) -> Result<TopicPattern, PatternError> {
         if pattern.len() > BYTES_MAX {
             return Err(PatternError::TooLong);
         }
         let translated = translate::translate(pattern)?;
         RegexBuilder::new(&format!(r"\A(?:{translated})\z"))
             .unicode(false)
-            .size_limit(REPEATED_BYTES_MAX + COMPILED_BYTES_PER_BYTE * pattern.len())
-            .dfa_size_limit(DFA_CACHE_BYTES_MAX)
+            .size_limit(bytes_max)
+            .dfa_size_limit(cache_bytes_max)
             .nest_limit(NESTING_MAX)
             .build()
             .map(TopicPattern)
@@ -98,5 +115,26 @@ impl TopicPattern {
     /// Whether the pattern matches the whole name.
     pub fn matches(&self, topic: &str) -> bool {
         self.0.is_match(topic.as_bytes())
+    }
+}
+
+/// Returns a text with which every name that matches a valid pattern starts. It may be empty.
+pub fn literal_prefix(pattern: &str) -> &str {
+    if pattern.contains('|') {
+        return "";
+    }
+    // librdkafka puts its pattern in parentheses.
+    let inner = pattern
+        .strip_prefix('(')
+        .and_then(|it| it.strip_suffix(')'));
+    let pattern = inner
+        .filter(|it| !it.contains(['(', ')']))
+        .unwrap_or(pattern);
+    let pattern = pattern.strip_prefix('^').unwrap_or(pattern);
+    match pattern.find(|it: char| !it.is_ascii_alphanumeric() && it != '-' && it != '_') {
+        None => pattern,
+        Some(end) if pattern[end..].starts_with(['.', '[']) => &pattern[..end],
+        // A repetition may apply to the last character.
+        Some(end) => &pattern[..end.saturating_sub(1)],
     }
 }

@@ -194,6 +194,10 @@ impl<C: Coordinator> ShardHost<C> {
         problems.raise_for(2 * RESTART_CHECK_INTERVAL, problem.about(C::TOPIC));
     }
 
+    pub(crate) fn coordinator(&self) -> &C {
+        &self.coordinator
+    }
+
     /// Sends a message to every shard.
     pub(crate) fn broadcast<M>(&self, message: impl Fn() -> M)
     where

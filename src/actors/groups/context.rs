@@ -2,6 +2,7 @@
 //! and the group limit.
 
 use std::cell::RefCell;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,6 +10,7 @@ use actix::Recipient;
 
 use super::memory::GroupMemory;
 use super::topics::ImageTopics;
+use super::watchers::Watchers;
 pub use crate::coordinator::quota::EntryQuota as GroupQuota;
 use crate::deletion_hold::DeletionHold;
 use crate::partition::host::PartitionRouter;
@@ -27,6 +29,8 @@ use milena_wire::record::Codec;
 
 /// The rate-limit window for warnings about groups.
 const WARNINGS_INTERVAL: Duration = Duration::from_secs(60);
+/// Compiled regexes may take this fraction of the memory for groups, in addition to it.
+const REGEX_MEMORY_DIVISOR: usize = 4;
 
 /// Resolves the configuration of a group for a metadata image.
 pub type GroupSettingsSource = Arc<dyn Fn(&Image, &str) -> Arc<GroupConfig> + Send + Sync>;
@@ -73,6 +77,7 @@ pub struct GroupContext {
     /// Rate-limits the warnings that clients can trigger at will.
     pub(super) warnings: RateLimitedWarnings,
     pub(super) image: RefCell<Arc<Image>>,
+    pub(super) watchers: Rc<RefCell<Watchers>>,
 }
 
 impl GroupContext {
@@ -80,8 +85,11 @@ impl GroupContext {
         clock: Clock,
         partitions: PartitionRouter,
         settings: CoordinatorSettings,
+        arbiters: usize,
     ) -> GroupContext {
+        let regex_bytes_max = settings.memory.bytes_max() / REGEX_MEMORY_DIVISOR / arbiters;
         GroupContext {
+            watchers: Rc::new(RefCell::new(Watchers::new(regex_bytes_max))),
             clock,
             partitions,
             settings,
@@ -94,8 +102,11 @@ impl GroupContext {
         Arc::clone(&self.image.borrow())
     }
 
-    pub(super) fn topics(&self) -> ImageTopics {
-        ImageTopics(self.image())
+    pub(super) fn topics(&self) -> ImageTopics<'_> {
+        ImageTopics {
+            image: self.image(),
+            watchers: &self.watchers,
+        }
     }
 
     pub(super) fn now(&self) -> Now {

@@ -20,6 +20,7 @@ use super::messages::{
     AppendRecords, Appended, Committed, Configure, Expire, ForwardedRequest, FromGroup, GroupEvent,
     StepError, StopGroup, TopicsChanged, TransactionEnded,
 };
+use super::watchers::Watcher;
 use crate::coordinator::quota::QuotaPermit;
 use crate::coordinator::router::partition_of;
 use crate::runtime::deadline_timer::{DeadlineTimer, Timeout};
@@ -84,6 +85,7 @@ pub(super) struct GroupActor {
     held_work: VecDeque<(Offset, Work)>,
     timer: DeadlineTimer,
     memory: Reservation,
+    watcher: Watcher,
     /// Raised while only the hold on deletion keeps some offsets.
     held_expiry: Alarm,
     _permit: QuotaPermit,
@@ -96,6 +98,7 @@ impl GroupActor {
         GroupActor {
             memory: parts.context.settings.memory.reservation(&parts.id),
             held_expiry: parts.context.settings.metrics.problems.alarm(),
+            watcher: Watcher::new(&parts.context.watchers),
             id: parts.id,
             group: parts.group,
             context: parts.context,
@@ -131,7 +134,7 @@ impl GroupActor {
 
     /// Returns the number of partitions of each existing topic that the members subscribe to.
     pub(super) fn consumed_topics(&self) -> BTreeMap<Arc<str>, usize> {
-        let image = self.context.topics().0;
+        let image = self.context.image();
         let topics = self.group.consumed_topics().into_iter();
         topics
             .filter_map(|name| {
@@ -180,6 +183,7 @@ impl GroupActor {
             group: ctx.address().recipient(),
             done,
         }));
+        self.watcher.begin_append();
         let stored = stored.into_actor(self);
         ctx.wait(stored.map(move |outcome, actor, ctx| match outcome {
             Ok(Ok(stored)) => {
@@ -246,6 +250,9 @@ impl GroupActor {
                 None => self.group.replay(record),
             }
         }
+        self.watcher
+            .follow(&stored.records, &self.group, &self.context.topics());
+        self.watcher.end_append();
         self.appended = stored.end;
         self.commit(stored.high_watermark);
     }
@@ -309,6 +316,7 @@ impl GroupActor {
         replies: Vec<(Ticket, Reply)>,
         ctx: &mut Context<Self>,
     ) {
+        self.watcher.end_append();
         let error = match why {
             StepError::TooLarge(bytes) => {
                 self.context.warnings.warn(format_args!(
@@ -430,6 +438,9 @@ impl Actor for GroupActor {
     fn started(&mut self, ctx: &mut Context<Self>) {
         let count = self.context.settings.quota.decisions().clone();
         self.group.count_decisions_in(count);
+        self.watcher
+            .deliver_to(ctx.address().recipient().downgrade());
+        self.watcher.refresh(&self.group, &self.context.topics());
         let now = self.context.now();
         self.group.find_deleted_topics(now, &self.context.topics());
         let step = self.group.handle_loaded(now);
@@ -508,10 +519,19 @@ impl Handler<TransactionEnded> for GroupActor {
 impl Handler<TopicsChanged> for GroupActor {
     type Result = ();
 
-    fn handle(&mut self, TopicsChanged(deleted): TopicsChanged, ctx: &mut Context<Self>) {
+    fn handle(&mut self, TopicsChanged(change): TopicsChanged, ctx: &mut Context<Self>) {
+        if !self.watcher.is_concerned_by(&change) {
+            return;
+        }
         let now = self.context.now();
         let topics = self.context.topics();
-        let step = self.group.handle_topics_changed(now, &topics, &deleted);
+        if !change.deleted.is_empty() {
+            // The offsets of an aborted transaction leave their topics among the interests.
+            self.watcher.refresh(&self.group, &topics);
+        }
+        let step = self
+            .group
+            .handle_topics_changed(now, &topics, &change.deleted);
         self.apply_step(step, ctx);
     }
 }

@@ -4,13 +4,13 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use super::context::{CoordinatorSettings, GroupContext};
-use super::messages::TopicsChanged;
 use super::router::GroupRouter;
 use super::shard::{ConfigsChanged, GroupShardActor};
 use crate::coordinator::host::{Coordinator, ShardArgs, ShardHost};
 use crate::partition::host::{HostIndex, PartitionRouter};
 use crate::runtime::clock::Clock;
-use milena_metadata::{Delta, Image, ResourceKind};
+use milena_coordination::topic_watch::TopicChange;
+use milena_metadata::{Delta, Image, ResourceKind, TopicImage};
 use milena_wire::model::{BrokerId, CONSUMER_OFFSETS, Uuid};
 
 /// The host of the group coordinator.
@@ -26,7 +26,7 @@ impl GroupHost {
         router: GroupRouter,
     ) -> GroupHost {
         ShardHost::of(
-            GroupContext::new(clock, partitions, settings),
+            GroupContext::new(clock, partitions, settings, host_index.count),
             host_index,
             router,
         )
@@ -56,7 +56,7 @@ impl Coordinator for GroupContext {
 
     fn notify_shards(host: &GroupHost, delta: &Delta) {
         if let Some(changed) = topics_changed(delta) {
-            host.broadcast(|| changed.clone());
+            host.coordinator().watchers.borrow_mut().notify(changed);
         }
         if let Some(groups) = configs_changed(delta) {
             let broker = delta
@@ -71,12 +71,21 @@ impl Coordinator for GroupContext {
     }
 }
 
-/// Returns the notification for groups if topics were created, expanded or deleted.
-fn topics_changed(delta: &Delta) -> Option<TopicsChanged> {
-    let grew = delta.partitions_changed.iter().any(|p| p.before.is_none());
-    let changed = grew || !delta.topics_created.is_empty() || !delta.topics_deleted.is_empty();
-    let deleted = delta.topics_deleted.iter();
-    changed.then(|| TopicsChanged(deleted.map(|topic| Arc::clone(&topic.name)).collect()))
+/// Returns the topics that were created, expanded or deleted, if there are any.
+fn topics_changed(delta: &Delta) -> Option<TopicChange> {
+    let name = |topic: &Arc<TopicImage>| Arc::clone(&topic.name);
+    let added = delta
+        .partitions_changed
+        .iter()
+        .filter(|it| it.before.is_none());
+    let mut change = TopicChange {
+        created: delta.topics_created.iter().map(name).collect(),
+        expanded: added.map(|it| name(&it.topic)).collect(),
+        deleted: delta.topics_deleted.iter().map(name).collect(),
+    };
+    change.expanded.dedup();
+    change.names().next()?;
+    Some(change)
 }
 
 /// Returns the groups whose own configuration changed, or `None` if no change affects the shards.

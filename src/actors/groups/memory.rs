@@ -37,6 +37,10 @@ impl GroupMemory {
         self.0.set_max(max);
     }
 
+    pub(super) fn bytes_max(&self) -> usize {
+        self.0.level().max
+    }
+
     /// Returns the bytes that groups have reserved.
     pub fn held(&self) -> usize {
         self.0.level().used

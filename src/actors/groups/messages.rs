@@ -8,6 +8,7 @@ use tokio::sync::oneshot;
 use crate::runtime::gather::Slot;
 use milena_coordination::config::GroupConfig;
 use milena_coordination::messages::{GroupError, Reply, Request, Summary, TransactionalProducer};
+use milena_coordination::topic_watch::TopicChange;
 use milena_wire::model::{Offset, ProducerId};
 use milena_wire::protocol::consumer_offsets::GroupRecord;
 
@@ -40,10 +41,10 @@ pub(super) struct ForwardedRequest {
 #[rtype(result = "()")]
 pub(super) struct Committed(pub(super) Offset);
 
-/// Topics were created, expanded or deleted. Carries the names of the deleted ones.
+/// Topics were created, expanded or deleted.
 #[derive(Debug, Clone, Message)]
 #[rtype(result = "()")]
-pub(super) struct TopicsChanged(pub(super) Arc<[Arc<str>]>);
+pub(super) struct TopicsChanged(pub(super) Arc<TopicChange>);
 
 /// Triggers the check for expired offsets.
 #[derive(Debug, Clone, Copy, Message)]

@@ -21,7 +21,7 @@ use super::group::{GroupActor, GroupParts};
 use super::loader::{GroupLoader, OpenTransactions};
 use super::messages::{
     AppendRecords, Committed, Configure, Expire, ForwardedRequest, FromGroup, GroupCall,
-    GroupEvent, ListGroups, StopGroup, TopicsChanged,
+    GroupEvent, ListGroups, StopGroup,
 };
 use super::uncommitted_markers::UncommittedMarkers;
 use crate::coordinator::append_queue::AppendQueue;
@@ -431,14 +431,6 @@ impl Handler<HighWatermarkMoved> for GroupShardActor {
     }
 }
 
-impl Handler<TopicsChanged> for GroupShardActor {
-    type Result = ();
-
-    fn handle(&mut self, changed: TopicsChanged, _: &mut Context<Self>) {
-        self.broadcast(&changed);
-    }
-}
-
 /// The configuration of these groups changed, and possibly that of the offsets topic.
 #[derive(Message)]
 #[rtype(result = "()")]
@@ -454,11 +446,18 @@ impl Handler<ConfigsChanged> for GroupShardActor {
     fn handle(&mut self, ConfigsChanged { groups, broker }: ConfigsChanged, _: &mut Context<Self>) {
         let bytes_max = bytes_max(&self.context);
         let all = std::mem::replace(&mut self.appends.bytes_max, bytes_max) != bytes_max;
-        for (id, hosted) in in_order(self.groups.iter()) {
-            if all || broker || groups.contains(id) {
-                let config = self.context.group_config(id);
-                hosted.actor.do_send(Configure(config));
-            }
+        let configure = |(id, hosted): (&Arc<str>, &HostedGroup)| {
+            hosted
+                .actor
+                .do_send(Configure(self.context.group_config(id)));
+        };
+        if all || broker {
+            in_order(self.groups.iter()).for_each(configure);
+        } else {
+            groups
+                .iter()
+                .filter_map(|id| self.groups.get_key_value(id))
+                .for_each(configure);
         }
     }
 }

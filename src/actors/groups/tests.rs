@@ -6,4 +6,5 @@ mod epochs;
 mod fixture;
 mod lifecycle;
 mod members;
+mod topic_changes;
 mod transactions;

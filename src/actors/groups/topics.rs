@@ -1,18 +1,27 @@
 //! Implements [`Topics`] for the metadata image.
 
+use std::cell::RefCell;
+use std::ops::Bound;
 use std::sync::Arc;
 
+use super::watchers::Watchers;
 use milena_coordination::topics::{TopicMetadata, Topics};
 use milena_metadata::{Image, PartitionImage, TopicImage};
 use milena_wire::model::TopicId;
 
-/// The topics of one metadata image.
-#[derive(Debug, Clone)]
-pub struct ImageTopics(pub Arc<Image>);
+/// The topics of the current metadata image.
+pub(super) struct ImageTopics<'a> {
+    pub(super) image: Arc<Image>,
+    pub(super) watchers: &'a RefCell<Watchers>,
+}
 
-impl ImageTopics {
+impl ImageTopics<'_> {
     fn facts(&self, topic: &TopicImage) -> TopicMetadata {
-        let any_rack = self.0.brokers.values().any(|broker| broker.rack.is_some());
+        let any_rack = self
+            .image
+            .brokers
+            .values()
+            .any(|broker| broker.rack.is_some());
         let racks = if any_rack {
             topic.partitions.iter().map(|p| self.racks(p)).collect()
         } else {
@@ -31,7 +40,7 @@ impl ImageTopics {
         let mut racks: Vec<Arc<str>> = partition
             .replicas
             .iter()
-            .filter_map(|id| self.0.brokers.get(id)?.rack.as_deref())
+            .filter_map(|id| self.image.brokers.get(id)?.rack.as_deref())
             .map(Arc::from)
             .collect();
         racks.sort_unstable();
@@ -40,20 +49,33 @@ impl ImageTopics {
     }
 }
 
-impl Topics for ImageTopics {
+impl Topics for ImageTopics<'_> {
     fn by_name(&self, name: &str) -> Option<TopicMetadata> {
-        self.0.topic(name).map(|topic| self.facts(topic))
+        self.image.topic(name).map(|topic| self.facts(topic))
     }
 
     fn by_id(&self, id: &TopicId) -> Option<TopicMetadata> {
-        self.0.topic_by_id(id).map(|topic| self.facts(topic))
+        self.image.topic_by_id(id).map(|topic| self.facts(topic))
     }
 
     fn for_each_name(&self, visit: &mut dyn FnMut(&Arc<str>)) {
-        self.0.topic_ids.keys().for_each(visit);
+        self.image.topic_ids.keys().for_each(visit);
+    }
+
+    fn for_each_name_with(&self, prefix: &str, visit: &mut dyn FnMut(&Arc<str>)) {
+        self.image
+            .topic_ids
+            .range::<str, _>((Bound::Included(prefix), Bound::Unbounded))
+            .map(|(name, _)| name)
+            .take_while(|name| name.starts_with(prefix))
+            .for_each(visit);
+    }
+
+    fn known_matches(&self, expression: &str) -> Option<Vec<Arc<str>>> {
+        self.watchers.borrow().watch.matches(expression)
     }
 
     fn version(&self) -> i64 {
-        i64::try_from(self.0.version).unwrap_or(i64::MAX)
+        i64::try_from(self.image.version).unwrap_or(i64::MAX)
     }
 }

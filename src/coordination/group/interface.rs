@@ -7,6 +7,7 @@ use super::decisions::Decision;
 use super::history::CurrentStatus;
 use crate::config::GroupConfig;
 use crate::messages::{CommitOffsets, GroupError, Summary};
+use crate::topic_watch::Interests;
 use crate::topics::Topics;
 use crate::work::Outcome;
 use crate::{GroupStep, Now, Step};
@@ -73,6 +74,12 @@ pub(super) trait Membership {
 
     /// Handles expired deadlines.
     fn handle_timeout(&mut self, now: Now, config: &GroupConfig, topics: &dyn Topics) -> GroupStep;
+
+    /// Returns the topics and regexes for which [`Membership::handle_topics_changed`] must be
+    /// called. The topics may be in any order.
+    fn interests(&self) -> Interests {
+        Interests::default()
+    }
 
     /// Handles created, expanded or deleted topics.
     fn handle_topics_changed(&mut self, _: Now, _: &GroupConfig, _: &dyn Topics) -> GroupStep {

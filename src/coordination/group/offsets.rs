@@ -87,6 +87,11 @@ impl CommittedOffsets {
         self.topics.keys()
     }
 
+    /// Returns the topic of each pending offset.
+    pub(super) fn pending_topics(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.pending.iter().map(|(topic, ..)| topic)
+    }
+
     /// Returns the partitions of a topic that have a committed offset.
     pub fn partitions(&self, topic: &str) -> impl Iterator<Item = i32> {
         let commits = self

@@ -31,6 +31,7 @@ use super::interface::Membership;
 use super::sessions::{MemberDeadline, Sessions};
 use crate::config::GroupConfig;
 use crate::messages::{CommitOffsets, GroupError, Summary};
+use crate::topic_watch::Interests;
 use crate::topics::Topics;
 use crate::work::Outcome;
 use crate::{GroupStep, Now, Step, Ticket};
@@ -210,6 +211,24 @@ impl Membership for ShareGroup {
             None => Step::none(),
         };
         step.widen()
+    }
+
+    fn interests(&self) -> Interests {
+        let partitions = &self.state.partitions;
+        let with_state = partitions
+            .initializing
+            .values()
+            .chain(partitions.initialized.values());
+        let with_state = with_state
+            .map(|topic| &topic.name)
+            .chain(partitions.deleting.values());
+        Interests {
+            topics: with_state
+                .cloned()
+                .chain(self.state.subscribed_topics())
+                .collect(),
+            regexes: Vec::new(),
+        }
     }
 
     fn handle_topics_changed(&mut self, _: Now, _: &GroupConfig, topics: &dyn Topics) -> GroupStep {

@@ -75,3 +75,24 @@ fn oversized_patterns_are_rejected() {
     let long = "a".repeat(BYTES_MAX + 1);
     assert_eq!(TopicPattern::new(&long).unwrap_err(), PatternError::TooLong);
 }
+
+#[test]
+fn a_literal_prefix_excludes_no_matching_name() {
+    for (pattern, prefix, name) in [
+        ("orders-.*", "orders-", "orders-1"),
+        ("(^orders[0-9])", "orders", "orders1"),
+        ("orders", "orders", "orders"),
+        ("orders?", "order", "order"),
+        ("ab{0}c", "a", "ac"),
+        ("ab.|c", "", "c"),
+        ("(ab)?(c)", "", "c"),
+        ("(?i)ab", "", "AB"),
+        ("(?i:ab)", "", "AB"),
+    ] {
+        assert_eq!(super::literal_prefix(pattern), prefix);
+        assert!(
+            TopicPattern::compact(pattern).unwrap().matches(name),
+            "{pattern}"
+        );
+    }
+}

@@ -9,6 +9,7 @@ use crate::group::decisions::Decision;
 use crate::group::history::CurrentStatus;
 use crate::group::interface::Membership;
 use crate::messages::{CommitOffsets, GroupError, Summary};
+use crate::topic_watch::Interests;
 use crate::topics::Topics;
 use crate::{GroupStep, Now};
 use milena_wire::model::Moment;
@@ -68,6 +69,13 @@ impl Membership for ConsumerGroup {
 
     fn handle_timeout(&mut self, now: Now, config: &GroupConfig, topics: &dyn Topics) -> GroupStep {
         ConsumerGroup::handle_timeout(self, now, config, topics).widen()
+    }
+
+    fn interests(&self) -> Interests {
+        Interests {
+            topics: self.state.topics.keys().cloned().collect(),
+            regexes: self.state.regex_members.keys().cloned().collect(),
+        }
     }
 
     fn handle_topics_changed(

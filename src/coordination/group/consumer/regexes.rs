@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use super::state::ResolvedRegexes;
 use crate::messages::GroupError;
-use crate::topics::Topics;
+use crate::topics::{Topics, scan};
 use milena_patterns::topic_pattern::TopicPattern;
-use milena_wire::model::{Timestamp, is_internal, shown};
+use milena_wire::model::{Timestamp, shown};
 use milena_wire::protocol::consumer_offsets::RegularExpressionValue;
 
 /// The maximum number of distinct regexes per group.
@@ -37,18 +37,11 @@ pub(super) fn resolve<'a>(
     topics: &dyn Topics,
     now: Timestamp,
 ) -> ResolvedRegexes {
-    let mut names = Vec::new();
-    topics.for_each_name(&mut |name| {
-        if !is_internal(name) {
-            names.push(Arc::clone(name));
-        }
-    });
-    names.sort_unstable();
     let version = topics.version();
     regexes
         .map(|expression| {
             let value = RegularExpressionValue {
-                topics: matching(group, expression, &names),
+                topics: matching(group, expression, topics),
                 version,
                 resolved: now,
             };
@@ -58,13 +51,12 @@ pub(super) fn resolve<'a>(
 }
 
 /// Returns the names that match a regex.
-fn matching(group: &str, expression: &str, names: &[Arc<str>]) -> Vec<Arc<str>> {
-    match TopicPattern::new(expression) {
-        Ok(pattern) => names
-            .iter()
-            .filter(|name| pattern.matches(name))
-            .cloned()
-            .collect(),
+fn matching(group: &str, expression: &str, topics: &dyn Topics) -> Vec<Arc<str>> {
+    if let Some(names) = topics.known_matches(expression) {
+        return names;
+    }
+    match scan(topics, expression) {
+        Ok(names) => names,
         // A different broker version accepted this regex.
         Err(why) => {
             log::warn!(

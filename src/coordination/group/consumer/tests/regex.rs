@@ -116,7 +116,7 @@ fn second_regex_is_resolved_ten_seconds_after_the_last_resolution() {
     world.pass(9_999);
     assert_eq!(world.cluster.scans.get(), 1);
     world.pass(1);
-    assert_eq!(world.cluster.scans.get(), 2);
+    assert_eq!(world.cluster.scans.get(), 3, "one more for each regex");
     let reply = world.beat("b", 2).unwrap();
     assert_eq!(reply.assignment, Some(world.assignment(&[("bar", &[0])])));
 }
