@@ -39,8 +39,10 @@ pub struct GroupConfig {
     pub offset_metadata_bytes_max: usize,
     /// `offsets.retention.minutes`.
     pub offsets_retention: Duration,
-    /// `max.message.bytes` of `__consumer_offsets`, which limits the records of one step.
+    /// `max.message.bytes` of `__consumer_offsets`, which limits a step that can be divided.
     pub batch_bytes_max: usize,
+    /// The limit for any other step, if it is higher than `batch_bytes_max`.
+    pub large_batch_bytes_max: usize,
 }
 
 /// `group.consumer.migration.policy`: the online protocol migrations that are allowed.
@@ -108,6 +110,7 @@ impl Default for GroupConfig {
             offset_metadata_bytes_max: 4_096,
             offsets_retention: Duration::from_secs(7 * 24 * 60 * 60),
             batch_bytes_max: 1_048_588,
+            large_batch_bytes_max: 0,
         }
     }
 }

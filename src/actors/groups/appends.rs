@@ -26,7 +26,14 @@ impl GroupShardActor {
             return reject(step, StepError::NameTooLong);
         };
         let bytes = self.appends.batch_bytes(&encoded);
-        if bytes > self.appends.bytes_max {
+        if bytes > self.appends.bytes_max
+            && let Some(record) = step.records.first()
+            && bytes
+                > self
+                    .context
+                    .group_config(record.group())
+                    .large_batch_bytes_max
+        {
             return reject(step, StepError::TooLarge(bytes));
         }
         let transaction = step.transaction;

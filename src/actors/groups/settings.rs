@@ -9,9 +9,28 @@ use super::context::GroupSettingsSource;
 use crate::partition::settings::SettingsSource;
 use milena_coordination::config::ShareConfig;
 use milena_coordination::config::{GroupConfig, StreamsConfig};
-use milena_metadata::{ConfigTables, EffectiveConfig, Image, ResourceKind};
+use milena_metadata::{ConfigTables, EffectiveConfig, Image, ResourceKind, TopicSettings};
 use milena_settings::key;
 use milena_wire::model::{BrokerId, CONSUMER_OFFSETS};
+
+/// A batch of this size still fits in a consumer's default `fetch.max.bytes`.
+const LARGE_BATCH_BYTES_MAX: usize = 32 << 20;
+
+/// Returns the size up to which the records of one step may exceed the broker's `message.max.bytes`.
+/// A subscription or an assignment is one record, so it cannot be divided. Every replica must be able
+/// to store, load and compact the batch. A limit on the offsets topic itself applies as it is.
+fn large_batch_bytes_max(image: &Image, tables: &ConfigTables, offsets: &TopicSettings) -> usize {
+    let own = image.config(ResourceKind::Topic, CONSUMER_OFFSETS);
+    if own.is_some_and(|values| values.contains_key(&*key!("max.message.bytes"))) {
+        return 0;
+    }
+    let file = EffectiveConfig::of_file(tables);
+    let memory: usize = file.read(key!("milena.group.state.bytes.max"));
+    LARGE_BATCH_BYTES_MAX
+        .min(memory / 4)
+        .min(file.read(key!("milena.decompressed.bytes.max")))
+        .min(usize::try_from(offsets.segment_bytes).unwrap_or(0))
+}
 
 /// Returns a resolver for group configurations. Groups without overrides share one instance.
 pub fn group_settings(
@@ -30,11 +49,16 @@ pub fn group_settings(
         let mut known = shared.load_full();
         let file = tables.static_broker.load();
         if known.0 != image.version || !Arc::ptr_eq(&known.2, &file) {
-            let bytes_max = topics(image, CONSUMER_OFFSETS).max_message_bytes;
+            let offsets = topics(image, CONSUMER_OFFSETS);
+            let bytes_max = offsets.max_message_bytes;
             let mut config = Arc::clone(&known.1);
             if i32::try_from(config.batch_bytes_max) != Ok(bytes_max) {
                 Arc::make_mut(&mut config).batch_bytes_max =
                     usize::try_from(bytes_max).unwrap_or_default();
+            }
+            let large = large_batch_bytes_max(image, &tables, &offsets);
+            if config.large_batch_bytes_max != large {
+                Arc::make_mut(&mut config).large_batch_bytes_max = large;
             }
             let interval = EffectiveConfig::of_broker(image, &tables, broker)
                 .millis(key!("group.consumer.assignment.interval.ms"));

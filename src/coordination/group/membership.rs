@@ -54,7 +54,7 @@ fn check_size(join: &Join, batch_bytes_max: usize) -> Result<(), GroupError> {
         .max()
     {
         Some(size) if size > batch_bytes_max => refuse(format!(
-            "the member's metadata of {size} bytes is larger than max.message.bytes of {CONSUMER_OFFSETS}, {batch_bytes_max}; raise it, or subscribe to fewer topics"
+            "the member's metadata of {size} bytes exceeds the limit of {batch_bytes_max}; set a higher max.message.bytes for {CONSUMER_OFFSETS}, or subscribe to fewer topics"
         )),
         _ => Ok(()),
     }
@@ -68,7 +68,11 @@ impl Group {
         ticket: Ticket,
         topics: &dyn Topics,
     ) -> GroupStep {
-        if let Err(error) = check_size(&join, self.config.batch_bytes_max) {
+        let bytes_max = self
+            .config
+            .batch_bytes_max
+            .max(self.config.large_batch_bytes_max);
+        if let Err(error) = check_size(&join, bytes_max) {
             let member_id = join.member_id;
             let refused = Err(JoinError { error, member_id });
             return Step::reply(ticket, Reply::Join(refused));

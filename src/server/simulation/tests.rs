@@ -26,6 +26,7 @@ mod health_rule;
 #[path = "../../../tests/it/history/mod.rs"]
 mod history;
 mod isolation;
+mod large_groups;
 mod large_requests;
 mod leftovers;
 mod lost_directories;
