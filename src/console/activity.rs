@@ -1,39 +1,13 @@
-//! Rates, sizes and lag derived from the brokers' reports, and their history over the last hour.
+//! Rates, sizes and lag derived from the brokers' latest reports.
 
 use std::cmp::Ordering;
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
+use crate::history;
 use crate::host::{NodeReport, TopicLag};
 use milena_client::lag::Estimate;
 use milena_wire::model::{BrokerId, Timestamp};
-
-pub(crate) const HISTORY_MS: i64 = 3_600_000;
-/// The maximum number of topics, and of groups, that have a history.
-const SERIES_MAX: usize = 500;
-const POINTS_MAX: usize = 720;
-/// Above this number of report entries, the brokers are sampled less often.
-const LARGE_CLUSTER: usize = 2_000;
-
-/// The samples of `N` related measurements, oldest first.
-#[derive(Debug, Default)]
-pub(crate) struct Series<const N: usize>(pub(crate) VecDeque<(Timestamp, [f32; N])>);
-
-impl<const N: usize> Series<N> {
-    fn push(&mut self, now: Timestamp, values: [f64; N]) {
-        let is_old = |(at, _): &(Timestamp, _)| now.0 - at.0 > HISTORY_MS;
-        while self.0.len() >= POINTS_MAX || self.0.front().is_some_and(is_old) {
-            self.0.pop_front();
-        }
-        self.0.push_back((now, values.map(|value| value as f32)));
-    }
-
-    fn is_active(&self, now: Timestamp) -> bool {
-        self.0.iter().rev().any(|(at, values)| {
-            now.0 - at.0 <= HISTORY_MS && values.iter().any(|value| *value > 0.0)
-        })
-    }
-}
 
 /// The rates per second and the sizes of a topic or of the cluster.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
@@ -60,6 +34,11 @@ impl Load {
             .saturating_add(other.counted_partitions);
     }
 
+    /// Returns the rates of bytes in and bytes out.
+    pub(crate) fn throughput(&self) -> [f32; 2] {
+        [self.bytes_in as f32, self.bytes_out as f32]
+    }
+
     /// Returns the number of records in a topic of `partitions`, including transaction markers.
     pub(crate) fn records(&self, partitions: usize, is_compacted: bool) -> Estimate {
         let counted = if is_compacted {
@@ -81,6 +60,7 @@ type Counters = HashMap<String, [u64; 3]>;
 
 #[derive(Default)]
 pub(crate) struct Activity {
+    /// Only for the brokers that report no rates, such as those of an earlier release.
     counters: HashMap<BrokerId, (Timestamp, Counters)>,
     pub(crate) topics: HashMap<String, Load>,
     pub(crate) groups: BTreeMap<String, Vec<TopicLag>>,
@@ -93,16 +73,29 @@ pub(crate) struct Activity {
     pub(crate) staleness: Option<String>,
     /// Whether the last sample had the lag of every group in the cluster.
     pub(crate) has_all_groups: bool,
-    pub(crate) throughput: Series<2>,
-    pub(crate) lag: Series<1>,
-    pub(crate) topic_throughput: HashMap<String, Series<2>>,
-    pub(crate) group_lag: HashMap<String, Series<1>>,
 }
 
 impl Activity {
     pub(crate) fn interval(&self) -> Duration {
-        let is_large = self.topics.len() + self.groups.len() > LARGE_CLUSTER;
-        Duration::from_secs(if is_large { 30 } else { 5 })
+        history::interval(self.topics.len() + self.groups.len())
+    }
+
+    /// Drops the counters, which after a pause would give the mean rates of that pause.
+    pub(crate) fn forget_counters(&mut self) {
+        self.counters.clear();
+    }
+
+    /// Whether some rates need two samples.
+    pub(crate) fn computes_rates(&self) -> bool {
+        self.counters
+            .values()
+            .any(|(_, counters)| !counters.is_empty())
+    }
+
+    pub(crate) fn total_load(&self) -> Load {
+        let mut total = Load::default();
+        self.topics.values().for_each(|load| total.add(load));
+        total
     }
 
     pub(crate) fn load(&self, topic: &str) -> Load {
@@ -126,33 +119,6 @@ impl Activity {
                 None => self.unresponsive.push(broker),
             }
         }
-        let mut total = Load::default();
-        self.topic_throughput
-            .retain(|_, series| series.is_active(now));
-        for (topic, load) in &self.topics {
-            total.add(load);
-            extend(
-                &mut self.topic_throughput,
-                topic,
-                now,
-                [load.bytes_in, load.bytes_out],
-            );
-        }
-        self.throughput.push(now, [total.bytes_in, total.bytes_out]);
-        self.record_lag(now);
-    }
-
-    /// Extends the histories of lag. An unknown lag adds no point, instead of a zero.
-    fn record_lag(&mut self, now: Timestamp) {
-        self.group_lag.retain(|_, series| series.is_active(now));
-        for (group, topics) in &self.groups {
-            if let Some(lag) = total_of(topics) {
-                extend(&mut self.group_lag, group, now, [lag as f64]);
-            }
-        }
-        if let Some(total) = self.total_lag() {
-            self.lag.push(now, [total as f64]);
-        }
     }
 
     /// Returns the lag of all groups at the last sample, if anything is known about it.
@@ -174,6 +140,9 @@ impl Activity {
         for topic in report.topics {
             let current = [topic.bytes_in, topic.bytes_out, topic.records_in];
             let rate = |index: usize| {
+                if report.has_rates {
+                    return f64::from(topic.rates[index]);
+                }
                 previous.as_ref().map_or(0.0, |(at, counters)| {
                     let before = counters.get(&topic.topic).map_or(0, |values| values[index]);
                     // A counter decreases when its broker restarts.
@@ -192,9 +161,13 @@ impl Activity {
                     offsets: topic.offsets,
                     counted_partitions: topic.counted_partitions,
                 });
-            counters.insert(topic.topic, current);
+            if !report.has_rates && current != [0; 3] {
+                counters.insert(topic.topic, current);
+            }
         }
-        self.counters.insert(broker, (now, counters));
+        if !report.has_rates {
+            self.counters.insert(broker, (now, counters));
+        }
         for lag in report.lags {
             self.groups.entry(lag.group.clone()).or_default().push(lag);
         }
@@ -206,23 +179,6 @@ impl Activity {
 fn total_of(topics: &[TopicLag]) -> Option<i64> {
     let records = topics.iter().map(|topic| topic.lag.records);
     records.fold(Estimate::default(), Estimate::plus).value()
-}
-
-/// Appends a sample. A history starts at the first value that is not zero.
-fn extend<const N: usize>(
-    histories: &mut HashMap<String, Series<N>>,
-    name: &str,
-    now: Timestamp,
-    values: [f64; N],
-) {
-    if let Some(series) = histories.get_mut(name) {
-        series.push(now, values);
-    } else if histories.len() < SERIES_MAX && values.iter().any(|value| *value > 0.0) {
-        histories
-            .entry(name.to_owned())
-            .or_default()
-            .push(now, values);
-    }
 }
 
 #[cfg(test)]
@@ -263,14 +219,13 @@ mod tests {
     fn groups_that_are_not_measured_yet_add_no_lag_of_zero() {
         let mut activity = Activity::default();
         assert_eq!(activity.total_lag(), None);
-        for (is_lag_partial, lag, points) in [(true, None, 0), (false, Some(0), 1), (true, None, 1)]
-        {
+        for (is_lag_partial, lag) in [(true, None), (false, Some(0)), (true, None)] {
             let report = NodeReport {
                 is_lag_partial,
                 ..NodeReport::default()
             };
             activity.record(vec![(BrokerId(1), Some(report))], Timestamp(0));
-            assert_eq!((activity.total_lag(), activity.lag.0.len()), (lag, points));
+            assert_eq!(activity.total_lag(), lag);
         }
     }
 
@@ -294,13 +249,17 @@ mod tests {
     }
 
     #[test]
-    fn history_is_bounded() {
+    fn reported_rates_add_up_with_those_of_an_earlier_release() {
+        let mut current = report(1, 1, 9_000);
+        let node = current.1.as_mut().unwrap();
+        node.has_rates = true;
+        node.topics[0].rates[0] = 5.0;
         let mut activity = Activity::default();
-        for minute in 0..100 {
-            let reports = vec![report(1, SERIES_MAX + 10, minute * 100)];
-            activity.record(reports, Timestamp(minute as i64 * 60_000));
+        for (seconds, rate) in [(1, 5.0), (2, 105.0)] {
+            let reports = vec![current.clone(), report(2, 1, 100 * seconds)];
+            activity.record(reports, Timestamp(seconds as i64 * 1000));
+            assert_eq!(activity.load("t0").bytes_in, rate);
+            assert!(activity.computes_rates());
         }
-        assert_eq!(activity.topic_throughput.len(), SERIES_MAX);
-        assert_eq!(activity.throughput.0.len(), 61);
     }
 }

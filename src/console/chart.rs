@@ -4,8 +4,8 @@ use std::fmt::Write as _;
 
 use maud::{Markup, html};
 
-use crate::activity::{HISTORY_MS, Series};
 use crate::format;
+use crate::history::{ClusterHistory, HISTORY_MS, Series};
 use milena_wire::model::Timestamp;
 
 const WIDTH: f64 = 600.0;
@@ -13,7 +13,7 @@ const HEIGHT: f64 = 100.0;
 /// The number of columns that show their values on hover.
 const TOOLTIPS: usize = 60;
 
-pub(crate) fn throughput(series: Option<&Series<2>>, now: Timestamp) -> Markup {
+pub(crate) fn throughput(series: &Series<2>, now: Timestamp) -> Markup {
     chart(
         "Throughput",
         ["In", "Out"],
@@ -25,7 +25,7 @@ pub(crate) fn throughput(series: Option<&Series<2>>, now: Timestamp) -> Markup {
 }
 
 /// Draws a history of lag. `latest` is `None` while the lag is unknown.
-pub(crate) fn lag(series: Option<&Series<1>>, latest: Option<i64>, now: Timestamp) -> Markup {
+pub(crate) fn lag(series: &Series<1>, latest: Option<i64>, now: Timestamp) -> Markup {
     chart(
         "Consumer lag",
         ["Records"],
@@ -36,15 +36,23 @@ pub(crate) fn lag(series: Option<&Series<1>>, latest: Option<i64>, now: Timestam
     )
 }
 
+/// Names the brokers whose part of the history is missing from the charts above.
+pub(crate) fn omissions(history: &ClusterHistory) -> Markup {
+    let brokers = history.incomplete();
+    html! { @if !brokers.is_empty() {
+        p.notice.plain { "The history of " (format::numbered("broker", &brokers)) " is shorter or unavailable, so earlier values may be too low." }
+    } }
+}
+
 fn chart<const N: usize>(
     title: &str,
     names: [&str; N],
-    (series, is_current): (Option<&Series<N>>, bool),
+    (series, is_current): (&Series<N>, bool),
     now: Timestamp,
     unit_base: f64,
     format: fn(f64) -> String,
 ) -> Markup {
-    let points: Vec<_> = series.into_iter().flat_map(|series| &series.0).collect();
+    let points = &series.0;
     let end = points
         .last()
         .filter(|_| is_current)

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use ipnet::IpNet;
 
+use crate::history::{Excerpt, Subject};
 use milena_client::lag::Lag;
 use milena_client::{Client, ClientError};
 use milena_security::acl::{AclOperation, ResourceType};
@@ -22,9 +23,9 @@ pub type LocalFuture<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 /// The services that the console needs from its node. All methods are called on the console's
 /// thread.
 ///
-/// [`Host::topics`], [`Host::reports`], [`Host::group_lag`] and [`Host::health`] are not filtered by
-/// ACLs. The console filters them with [`Host::permits`], and sends every other read and every
-/// change through [`Host::client`].
+/// [`Host::topics`], [`Host::reports`], [`Host::history`], [`Host::group_lag`] and [`Host::health`]
+/// are not filtered by ACLs. The console filters them with [`Host::permits`], and sends every other
+/// read and every change through [`Host::client`].
 pub trait Host {
     /// Returns the wall-clock time.
     fn now(&self) -> Timestamp;
@@ -73,6 +74,13 @@ pub trait Host {
     /// Collects a report from every registered broker, within a few seconds. The report of a broker
     /// that did not respond is `None`.
     fn reports(&self) -> LocalFuture<'_, Vec<(BrokerId, Option<NodeReport>)>>;
+
+    /// Like [`Host::reports`], for the history of a subject. The `skipped` brokers are not queried.
+    fn history<'a>(
+        &'a self,
+        subject: Subject,
+        skipped: &'a [BrokerId],
+    ) -> LocalFuture<'a, Vec<(BrokerId, Option<Excerpt>)>>;
 
     /// Returns the latest measurement of a group's coordinator, within a few seconds.
     fn group_lag<'a>(&'a self, group: &'a str) -> LocalFuture<'a, Option<GroupLag>>;
@@ -213,6 +221,8 @@ pub enum Impairment {
 pub struct NodeReport {
     /// The topics that have a replica on the broker.
     pub topics: Vec<TopicActivity>,
+    /// Whether the topics have their `rates`.
+    pub has_rates: bool,
     /// The lag of the groups that the broker coordinates, one entry per group and topic.
     pub lags: Vec<TopicLag>,
     /// Whether the cluster may have groups that no broker has measured yet.
@@ -234,6 +244,8 @@ pub struct TopicActivity {
     pub bytes_out: u64,
     /// The records received from producers.
     pub records_in: u64,
+    /// The recent rates per second of these three counters.
+    pub rates: [f32; 3],
     /// The local size of the partitions that the broker leads.
     pub local_bytes: u64,
     /// The size in remote storage of the partitions that the broker leads.

@@ -16,6 +16,7 @@ mod displayed;
 mod error;
 mod format;
 mod guard;
+mod history;
 mod host;
 mod layout;
 mod login_throttle;
@@ -30,6 +31,7 @@ mod record_text;
 mod registry;
 mod response;
 mod routes;
+mod sampler;
 mod scan;
 mod sessions;
 mod text_search;
@@ -48,8 +50,10 @@ use tokio::sync::Semaphore;
 use self::activity::Activity;
 use self::context::ClientCache;
 pub use self::guard::is_known_host;
+pub use self::history::{Excerpt, History, Sample, Subject};
 pub use self::login_throttle::LoginThrottle;
 use self::record_memory::RecordMemory;
+use self::sampler::Sampler;
 use self::sessions::Sessions;
 pub use host::{
     Caller, GroupLag, Host, IdentityProvider, ImpairedPartition, Impairment, LocalFuture, Login,
@@ -78,6 +82,7 @@ struct State {
     throttle: RefCell<LoginThrottle>,
     clients: RefCell<ClientCache>,
     activity: RefCell<Activity>,
+    sampler: Sampler,
     streams: Arc<Semaphore>,
     scans: Semaphore,
     record_memory: RecordMemory,
@@ -95,6 +100,7 @@ impl Console {
             throttle: RefCell::default(),
             clients: RefCell::default(),
             activity: RefCell::default(),
+            sampler: Sampler::default(),
             streams: Arc::new(Semaphore::new(STREAMS_MAX)),
             scans: Semaphore::new(SCANS_MAX),
             record_memory: RecordMemory::default(),
@@ -105,20 +111,14 @@ impl Console {
         }))
     }
 
-    /// Periodically collects the brokers' reports, and renews sessions. Never returns.
+    /// Collects the brokers' reports while pages are requested, and renews sessions. Never returns.
     pub fn run(self) -> LocalFuture<'static, ()> {
         let state = self.0;
         Box::pin(async move {
             tokio::task::spawn_local(pages::single_sign_on::renew_sessions(Rc::clone(&state)));
             loop {
-                let (reports, staleness) =
-                    tokio::join!(state.host.reports(), state.host.staleness());
-                state.activity.borrow_mut().staleness = staleness;
-                let now = state.host.now();
-                state.activity.borrow_mut().record(reports, now);
-                state.clients.borrow_mut().expire(now);
-                let interval = state.activity.borrow().interval();
-                tokio::time::sleep(interval).await;
+                state.sample_after_interval().await;
+                state.clients.borrow_mut().expire(state.host.now());
             }
         })
     }

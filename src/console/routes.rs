@@ -122,6 +122,7 @@ fn asset(path: &str) -> Option<Response<Body>> {
 }
 
 async fn get(cx: Rc<Context>, request: &Request<Bytes>) -> Response<Body> {
+    cx.state.note_use().await;
     let last_event = guard::header(request.headers(), "last-event-id");
     let serve = async {
         match cx.path.as_str() {
@@ -142,6 +143,7 @@ async fn get(cx: Rc<Context>, request: &Request<Bytes>) -> Response<Body> {
 }
 
 async fn post(cx: &Context) -> Response<Body> {
+    cx.state.note_use().await;
     let audit = audit::Entry::new(cx);
     if !cx.is_writable() {
         audit.finish("the console is read-only");

@@ -14,6 +14,7 @@ mod end_offsets;
 mod full_disks;
 mod health;
 mod health_routes;
+mod history_recorder;
 mod kafka_families;
 mod lag;
 mod lag_monitor;
@@ -181,7 +182,7 @@ impl Monitoring {
     }
 
     /// Starts reporting on the assembled broker, and measuring the lag of its `groups`. Without an
-    /// HTTP endpoint, the measurement starts with the first report.
+    /// HTTP endpoint or a console, the measurement and the history start with the first report.
     pub(crate) fn watch(
         &mut self,
         config: &ServerConfig,
@@ -201,12 +202,13 @@ impl Monitoring {
         };
         let reporter = self.reporter.clone();
         let wanted = Arc::clone(&self.reporter.lag_wanted);
-        if self.server_task.is_some() {
+        if self.server_task.is_some() || config.console().is_some() {
             wanted.notify_one();
         }
         let measure = async move {
             wanted.notified().await;
-            LagMonitor::new(view, reporter, parts).run().await;
+            let history = history_recorder::run(reporter.clone(), Arc::clone(&view));
+            tokio::join!(LagMonitor::new(view, reporter, parts).run(), history);
         };
         let reporter = self.reporter.clone();
         let collections = self.collections.take();

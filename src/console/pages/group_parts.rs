@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use maud::{Markup, html};
 
 use crate::context::Context;
+use crate::history::Subject;
 use crate::layout::Page;
 use crate::params::link;
 use crate::widgets::{name, table};
@@ -41,13 +42,16 @@ pub(super) fn tabbed(cx: &Context, body: Markup) -> Page {
 }
 
 /// The history is a sum over all topics, so it is shown only if the caller may describe them all.
-pub(super) fn lag_history(cx: &Context, group: &str) -> Markup {
+pub(super) async fn lag_history(cx: &Context, group: &str) -> Markup {
+    let history = cx.state.history(Subject::Group(group.to_owned())).await;
     let activity = cx.state.activity.borrow();
     let is_visible = activity
         .groups
         .get(group)
         .is_some_and(|lags| lags.iter().all(|lag| cx.sees_topic(&lag.topic)));
-    html! { @if let Some(series) = activity.group_lag.get(group).filter(|_| is_visible) { (chart::lag(Some(series), activity.lag_of(group), cx.now())) } }
+    let lag = activity.lag_of(group);
+    let series = history.group_lag(lag);
+    html! { @if is_visible && series.is_active() { (chart::lag(&series, lag, cx.now())) } }
 }
 
 pub(super) fn members(group: &ConsumerGroupDescription) -> Markup {

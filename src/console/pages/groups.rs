@@ -140,7 +140,7 @@ async fn consumer_detail(cx: &Context, group: &ConsumerGroupDescription) -> Resu
             (stat("Members", group.members.len(), format_args!("{} assignor", assignor.unwrap_or("no"))))
             (sample.stats(sample.total(&lags, partitions.len()), "records"))
         }
-        (lag_history(cx, &group.group_id))
+        (lag_history(cx, &group.group_id).await)
         (widgets::card("Offsets", &html! { @if partitions.is_empty() {
             (widgets::empty("No offsets", &html! { "The group has no committed offsets and no assigned partitions." }))
         } @else { (lag::partition_table(&["#Committed", "#End offset"], "Consumer", &rows)) (pager) } }))

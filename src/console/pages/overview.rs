@@ -10,6 +10,7 @@ use crate::activity::Load;
 use crate::causes::{self, Cause, Finding};
 use crate::context::Context;
 use crate::error::Result;
+use crate::history::Subject;
 use crate::host::TopicSummary;
 use crate::layout::Page;
 use crate::params::link;
@@ -23,7 +24,7 @@ use milena_wire::model::{TopicPartition, is_internal, shown};
 const PROBLEMS_SHOWN: usize = 8;
 
 pub(crate) async fn page(cx: &Context) -> Result<Page> {
-    let (cluster, checked) = tokio::join!(Cluster::load(cx), health::load(cx));
+    let (cluster, checked, charts) = tokio::join!(Cluster::load(cx), health::load(cx), charts(cx));
     let cluster = cluster?;
     let topics = cx.visible_topics();
     let mut problems = match &checked {
@@ -43,16 +44,29 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
         @if !problems.is_empty() { (problem_list("Current problems", &problems)) }
         (stats(cx, &cluster, &topics))
         @if topics.iter().all(|topic| is_internal(&topic.name)) { (first_steps(cx, &cluster)) }
-        @if cx.sees_cluster() { div.columns {
-            (chart::throughput(Some(&activity.throughput), cx.now()))
-            (chart::lag(Some(&activity.lag), activity.total_lag(), cx.now()))
-        } }
+        (charts)
         (cluster.broker_table(cx))
         @if !notes.is_empty() { (problem_list("Notes", &notes)) }
     };
     let subtitle =
         html! { (health) span { "Cluster " code { (shown(&cluster.description.cluster_id)) } } };
     Ok(Page::new("Overview", body).subtitle(subtitle).live())
+}
+
+async fn charts(cx: &Context) -> Markup {
+    if !cx.sees_cluster() {
+        return html! {};
+    }
+    let history = cx.state.history(Subject::Cluster).await;
+    let activity = cx.state.activity.borrow();
+    let lag = activity.total_lag();
+    html! {
+        div.columns {
+            (chart::throughput(&history.throughput(activity.total_load().throughput()), cx.now()))
+            (chart::lag(&history.total_lag(lag), lag, cx.now()))
+        }
+        (chart::omissions(&history))
+    }
 }
 
 fn stats(cx: &Context, cluster: &Cluster, topics: &[TopicSummary]) -> Markup {

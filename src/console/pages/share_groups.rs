@@ -59,7 +59,7 @@ pub(super) async fn detail(cx: &Context, group: &ConsumerGroupDescription) -> Re
             (stat("Members", group.members.len(), format_args!("{} assignor", group.partition_assignor)))
             (sample.stats(sample.total(&lags, offsets.len()), "unfinished records"))
         }
-        (lag_history(cx, &group.group_id))
+        (lag_history(cx, &group.group_id).await)
         (widgets::card("Offsets", &html! { @if offsets.is_empty() {
             (widgets::empty("No offsets", &html! { "The group has no delivery state for any partition." }))
         } @else { (lag::partition_table(&["#Start offset"], "#Consumers", &rows)) (pager) } }))

@@ -7,6 +7,7 @@ use maud::{Markup, html};
 use crate::activity::Load;
 use crate::context::Context;
 use crate::error::Result;
+use crate::history::Subject;
 use crate::host::TopicSummary;
 use crate::layout::Page;
 use crate::params::link;
@@ -182,7 +183,8 @@ pub(crate) async fn partitions(cx: &Context) -> Result<Page> {
             }
         }
     } };
-    let activity = cx.state.activity.borrow();
+    let history = cx.state.history(Subject::Topic(topic.name.clone())).await;
+    let series = history.throughput(cx.state.activity.borrow().load(&topic.name).throughput());
     let headings = [
         "Partition",
         "Leader",
@@ -194,7 +196,7 @@ pub(crate) async fn partitions(cx: &Context) -> Result<Page> {
     ];
     let body = html! {
         (stats(cx, &topic, &ranges))
-        @if let Some(series) = activity.topic_throughput.get(&topic.name) { (chart::throughput(Some(series), cx.now())) }
+        @if series.is_active() { (chart::throughput(&series, cx.now())) (chart::omissions(&history)) }
         (widgets::card("Partitions", &html! { (table(&headings, &rows)) (pager) }))
     };
     Ok(tabbed(cx, &topic, body).live())

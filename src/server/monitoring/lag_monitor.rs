@@ -225,7 +225,7 @@ fn by_leader(image: &Image, targets: Vec<Target>) -> BTreeMap<BrokerId, Vec<Targ
 }
 
 /// Returns the partitions of `__consumer_offsets` that `broker` leads.
-fn led_shards(image: &Image, broker: BrokerId) -> Vec<usize> {
+pub(super) fn led_shards(image: &Image, broker: BrokerId) -> Vec<usize> {
     let topic = image.topic(CONSUMER_OFFSETS);
     let partitions = topic.iter().flat_map(|topic| &topic.partitions);
     partitions

@@ -12,7 +12,7 @@ mod status_requests;
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
@@ -31,6 +31,7 @@ use super::{BrokerView, Health, spawn_low_priority};
 use milena_api::gateway::reports::ReportSource;
 use milena_api::node_report::{Refused, read_node_response};
 use milena_client::lag::{Lag, NextRecord, Verdict};
+use milena_console::{Excerpt, History, Subject};
 use milena_metadata::Image;
 use milena_metadata::health::BrokerStatus;
 use milena_net::LocalBoxFuture;
@@ -53,6 +54,8 @@ const QUERY_BYTES_MAX: usize = 256 << 10;
 pub(crate) enum Query {
     /// Fills `topics`, `lags` and `problem`.
     Summary,
+    /// Fills `history`.
+    History(Subject),
     /// Fills `lags`.
     Lags,
     /// Fills `group`.
@@ -74,6 +77,11 @@ pub(crate) enum Query {
 #[serde(default)]
 pub(crate) struct Report {
     pub(crate) topics: Vec<TopicReport>,
+    /// Whether `topics` have their rates. Earlier releases report only counters.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_rates: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) history: Option<Excerpt>,
     pub(crate) lags: Vec<GroupTopicLag>,
     /// The reason why the broker is not ready.
     pub(crate) problem: Option<String>,
@@ -116,6 +124,9 @@ pub(crate) struct TopicReport {
     pub(crate) bytes_in: u64,
     pub(crate) bytes_out: u64,
     pub(crate) records_in: u64,
+    /// The recent rates per second of these three counters, unless they are zero.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) rates: Option<[f32; 3]>,
     pub(crate) local_bytes: u64,
     pub(crate) tiered_bytes: u64,
     /// The offsets in `counted_partitions`, which is 0 in the report of an earlier release.
@@ -145,6 +156,7 @@ pub(crate) struct Reporter {
     pub(super) lag: Arc<ArcSwap<LagReport>>,
     /// Starts the lag measurement on a broker that does not need it for itself.
     pub(super) lag_wanted: Arc<Notify>,
+    history: Arc<Mutex<History>>,
     pub(super) metrics: Metrics,
     pub(super) table: Arc<ProblemTable>,
     /// Reaches the task that collects the status of brokers.
@@ -166,11 +178,17 @@ impl Reporter {
             view: Arc::default(),
             lag: Arc::default(),
             lag_wanted: Arc::default(),
+            history: Arc::default(),
             metrics,
             table: Arc::new(table),
             collector,
             threads: has_threads.then(|| Arc::new(Semaphore::new(THREADS_MAX))),
         }
+    }
+
+    /// Locks the history. Only the threads of reports do that.
+    pub(super) fn history(&self) -> MutexGuard<'_, History> {
+        self.history.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Computes a report and passes it to `finish`.
@@ -234,6 +252,14 @@ impl Reporter {
                 report.topics = self.topics(view);
                 report.lags = lags_by_topic(&lag);
                 report.problem = self.health.ready(Some(view)).err();
+                let history = self.history();
+                report.has_rates = history.has_rates();
+                for topic in &mut report.topics {
+                    topic.rates = history.rates(&topic.topic);
+                }
+            }
+            Query::History(subject) => {
+                report.history = Some(self.history().excerpt(subject, view.clock.now()))
             }
             Query::Lags => report.lags = lags_by_topic(&lag),
             Query::Group(group) => report.group = lag.groups.get(group.as_str()).cloned(),
@@ -380,6 +406,15 @@ impl ClusterReports {
     /// Returns the report of each registered broker in the order of their ids, or `None` for one
     /// that is fenced or did not respond.
     pub(crate) async fn collect(&self, query: &Query) -> Vec<(BrokerId, Option<Report>)> {
+        self.collect_except(query, &[]).await
+    }
+
+    /// Like [`Self::collect`], with `None` for the `skipped` brokers.
+    pub(crate) async fn collect_except(
+        &self,
+        query: &Query,
+        skipped: &[BrokerId],
+    ) -> Vec<(BrokerId, Option<Report>)> {
         let Some(view) = self.reporter.view.load_full() else {
             return Vec::new();
         };
@@ -389,6 +424,7 @@ impl ClusterReports {
             .values()
             .filter(|broker| broker.id == view.broker || !broker.fenced)
             .map(|broker| broker.id)
+            .filter(|id| !skipped.contains(id))
             .collect();
         let mut reports = self.collect_from(&queried, query, TIMEOUT).await;
         let report = |id: &BrokerId| (*id, reports.remove(id).flatten());

@@ -16,8 +16,8 @@ use milena_api::authorization::{Authorization, DenialLogging};
 use milena_api::connection::IN_PROCESS;
 use milena_client::{Client, ClientError};
 use milena_console::{
-    Caller, GroupLag, Host, IdentityProvider, ImpairedPartition, Impairment, LocalFuture, Login,
-    NodeReport, TopicActivity, TopicLag, TopicSummary,
+    Caller, Excerpt, GroupLag, Host, IdentityProvider, ImpairedPartition, Impairment, LocalFuture,
+    Login, NodeReport, Subject, TopicActivity, TopicLag, TopicSummary,
 };
 use milena_metadata::{Image, TopicImage};
 use milena_net::connector::Random;
@@ -177,6 +177,23 @@ impl Host for BrokerHost {
         })
     }
 
+    fn history<'a>(
+        &'a self,
+        subject: Subject,
+        skipped: &'a [BrokerId],
+    ) -> LocalFuture<'a, Vec<(BrokerId, Option<Excerpt>)>> {
+        Box::pin(async move {
+            let reports = self
+                .reports
+                .collect_except(&Query::History(subject), skipped)
+                .await;
+            reports
+                .into_iter()
+                .map(|(broker, report)| (broker, report.and_then(|it| it.history)))
+                .collect()
+        })
+    }
+
     fn reports(&self) -> LocalFuture<'_, Vec<(BrokerId, Option<NodeReport>)>> {
         Box::pin(async move {
             let reports = self.reports.collect(&Query::Summary).await;
@@ -234,6 +251,7 @@ fn node_report(report: Report, is_lag_partial: bool) -> NodeReport {
         bytes_in: topic.bytes_in,
         bytes_out: topic.bytes_out,
         records_in: topic.records_in,
+        rates: topic.rates.unwrap_or_default(),
         local_bytes: topic.local_bytes,
         tiered_bytes: topic.tiered_bytes,
         offsets: topic.offsets,
@@ -248,6 +266,7 @@ fn node_report(report: Report, is_lag_partial: bool) -> NodeReport {
     });
     NodeReport {
         topics: topics.collect(),
+        has_rates: report.has_rates,
         lags: lags.collect(),
         is_lag_partial,
         problem: report.problem,
