@@ -27,6 +27,7 @@ mod rates;
 mod reports;
 mod routes;
 mod scrape;
+mod scrape_options;
 mod voter_check;
 
 use std::collections::BTreeMap;

@@ -155,6 +155,52 @@ async fn partitions_beyond_the_metrics_limit_are_counted_as_left_out() {
     broker.stop().await.expect("stop the broker");
 }
 
+/// Scrapes as Prometheus does. Returns the size of the body, and its text.
+fn scrape_compressed(address: SocketAddr) -> (usize, String) {
+    let mut connection = TcpStream::connect(address).expect("connect");
+    let request = b"GET /metrics HTTP/1.0\r\nAccept-Encoding: gzip\r\n\r\n";
+    connection.write_all(request).expect("write the request");
+    let mut response = Vec::new();
+    connection.read_to_end(&mut response).expect("a response");
+    let end = response.windows(4).position(|it| it == b"\r\n\r\n");
+    let (head, body) = response.split_at(end.expect("a head") + 4);
+    assert!(String::from_utf8_lossy(head).contains("Content-Encoding: gzip"));
+    let text = std::io::read_to_string(flate2::read::GzDecoder::new(body));
+    (body.len(), text.expect("gzip"))
+}
+
+#[tokio::test]
+async fn a_scrape_is_compressed_and_grows_with_the_topics_only_at_their_detail() {
+    let (broker, address) = start_with_http(&[]).await;
+    let series = |text: &str| text.matches("topic=\"letters-").count();
+    let mut sizes = Vec::new();
+    for topics in [0..10, 10..210] {
+        let count = topics.end;
+        for number in topics {
+            broker
+                .create_topic(&format!("letters-{number}"), 1, &[])
+                .await
+                .unwrap();
+        }
+        for (detail, per_topic) in [("broker", 0), ("topic", 9), ("partition", 28)] {
+            let (_, text) = get(address, &format!("/metrics?detail={detail}"), "");
+            assert_eq!(series(&text), per_topic * count, "{detail}");
+            assert_eq!(
+                value(&text, "kafka_server_replicamanager_leadercount"),
+                count as f64
+            );
+        }
+        let (bytes, text) = scrape_compressed(address);
+        assert_eq!(series(&text), 28 * count);
+        sizes.push(bytes);
+    }
+    assert!((sizes[1] - sizes[0]) / 200 < 250, "{sizes:?}");
+    assert_eq!(get(address, "/metrics?detail=all", "").0, 400);
+    let declined = get(address, "/metrics", "*/*\r\nAccept-Encoding: gzip;q=0");
+    assert!(declined.1.starts_with("# HELP"));
+    broker.stop().await.expect("stop the broker");
+}
+
 #[tokio::test]
 async fn a_broker_that_serves_is_alive_and_ready() {
     let (broker, address) = start_with_http(&[]).await;

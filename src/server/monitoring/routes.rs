@@ -11,6 +11,7 @@ use super::health_routes::HealthRoutes;
 use super::rates::Rates;
 use super::reports::{ClusterReports, Reporter};
 use super::scrape::Scrape;
+use super::scrape_options::{Detail, accepts_gzip};
 use super::{BrokerView, burrow, spawn_low_priority};
 use milena_actors::runtime::clock::Clock;
 use milena_net::LocalBoxFuture;
@@ -20,7 +21,7 @@ use milena_telemetry::exposition::Format;
 use milena_telemetry::request_metrics::RecentTimes;
 
 const INDEX: &str = "\
-/metrics               metrics in the Prometheus format
+/metrics               metrics in the Prometheus format; ?detail=topic or broker has fewer
 /health/live           whether the process is responding
 /health/ready          whether the broker can serve clients, and if not, why
 /health/synced         whether it is ready, and its replicas have caught up since it started
@@ -84,6 +85,13 @@ impl BrokerSite {
     }
 
     async fn metrics(&self, request: &Request) -> Response {
+        let Some(detail) = Detail::of(request) else {
+            return text(
+                StatusCode::BAD_REQUEST,
+                "detail must be broker, topic or partition\n",
+            );
+        };
+        let is_compressed = accepts_gzip(request);
         let Ok(permit) = Arc::clone(&self.scraping).try_acquire_owned() else {
             return unavailable("too many scrapes are in progress\n".to_owned());
         };
@@ -93,6 +101,7 @@ impl BrokerSite {
         let view = self.node.view.load_full();
         let scrape = Scrape {
             format,
+            detail,
             stage: self.node.health.stage(),
             quorum: quorum(view.as_deref()).await,
             view,
@@ -107,13 +116,27 @@ impl BrokerSite {
         let (sender, pieces) = mpsc::channel(PIECES_AHEAD);
         let write = move || {
             // Sending fails once the client has disconnected.
-            scrape.write(&mut |piece| sender.blocking_send(piece.into()).is_ok());
+            if is_compressed {
+                scrape.write_gzip(&mut |piece| sender.blocking_send(piece.into()).is_ok());
+            } else {
+                scrape.write(&mut |piece| sender.blocking_send(piece.into()).is_ok());
+            }
             drop(permit);
         };
-        match spawn_low_priority("milena-scrape", write) {
-            Ok(_) => http::response(StatusCode::OK, format.content_type(), Body::Stream(pieces)),
-            Err(error) => unavailable(format!("cannot start a scrape thread: {error}\n")),
+        if let Err(error) = spawn_low_priority("milena-scrape", write) {
+            return unavailable(format!("cannot start a scrape thread: {error}\n"));
         }
+        let mut response =
+            http::response(StatusCode::OK, format.content_type(), Body::Stream(pieces));
+        let headers = response.headers_mut();
+        headers.insert(header::VARY, header::ACCEPT_ENCODING.into());
+        if is_compressed {
+            headers.insert(
+                header::CONTENT_ENCODING,
+                header::HeaderValue::from_static("gzip"),
+            );
+        }
+        response
     }
 
     async fn route(&self, request: Request) -> Response {

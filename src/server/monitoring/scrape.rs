@@ -4,13 +4,18 @@
 //! (`kafka-2_0_0.yml`, which Strimzi follows). Others use kafka_exporter's names, and Milena's own
 //! start with `milena_`.
 
+use std::io::Write as _;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
+
+use flate2::Compression;
+use flate2::write::GzEncoder;
 
 use super::lag::LagReport;
 use super::partition_families::Partitions;
 use super::problem_table::ProblemTable;
 use super::rates::Rates;
+use super::scrape_options::Detail;
 use super::{BrokerView, Stage, cluster_families, kafka_families};
 use milena_quorum::raft::QuorumDescription;
 use milena_telemetry::exposition::{Exposition, Format, Kind, labels};
@@ -33,6 +38,7 @@ pub(super) struct Scrape {
     /// Monotonic time since an arbitrary origin.
     pub(super) now: Duration,
     pub(super) partitions_max: usize,
+    pub(super) detail: Detail,
 }
 
 impl Scrape {
@@ -54,6 +60,27 @@ impl Scrape {
         }
         text.end();
         emit(text.take());
+    }
+
+    /// Like [`Self::write`], compressed with gzip.
+    pub(super) fn write_gzip(&self, emit: &mut dyn FnMut(Vec<u8>) -> bool) {
+        let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
+        self.write(&mut |text| {
+            encoder.write_all(text.as_bytes()).is_ok()
+                && (encoder.get_ref().is_empty() || emit(std::mem::take(encoder.get_mut())))
+        });
+        if let Ok(rest) = encoder.finish() {
+            emit(rest);
+        }
+    }
+
+    /// Returns how many items of a kind get their own series.
+    fn items_max(&self, kind: Detail) -> usize {
+        if self.detail >= kind {
+            self.partitions_max
+        } else {
+            0
+        }
     }
 
     fn write_requests(&self, text: &mut Exposition) {
@@ -78,15 +105,16 @@ impl Scrape {
         emit: &mut dyn FnMut(String) -> bool,
     ) -> bool {
         let image = view.image.load_full();
-        let partitions = Partitions::look(view, &image, self.partitions_max);
+        let partitions = Partitions::look(view, &image, self.items_max(Detail::Partition));
+        let topics_max = self.items_max(Detail::Topic);
         cluster_families::of_controller(text, view, &image, self.quorum.as_ref());
         kafka_families::of_replicas(text, &self.metrics, partitions.led);
         write_directories(text, view);
         self.write_rates(view, text);
         let topics = self.metrics.topics.look();
-        kafka_families::of_topics(text, &topics, self.partitions_max);
+        kafka_families::of_topics(text, &topics, topics_max);
         self.metrics.tier.write(text, self.partitions_max);
-        let topics_left_out = topics.by_topic.len().saturating_sub(self.partitions_max);
+        let topics_left_out = topics.by_topic.len().saturating_sub(topics_max);
         let left_out = [
             ("partitions", partitions.left_out),
             ("topics", topics_left_out),
@@ -95,7 +123,7 @@ impl Scrape {
         text.family(
             "milena_metrics_left_out",
             Kind::Gauge,
-            "Items without their own series because of milena.metrics.partitions.max",
+            "Items without their own series because of milena.metrics.partitions.max or the detail of the scrape",
         );
         for (what, count) in left_out {
             text.value(&labels(&[("what", what)]), count);
