@@ -177,6 +177,14 @@ impl SimulatedNetwork {
         self.lock().sent()
     }
 
+    /// Like [`sent`](SimulatedNetwork::sent), for one host.
+    #[cfg(test)]
+    pub(super) fn sent_by(&self, name: &str) -> (u64, u64) {
+        let mut state = self.lock();
+        let host = state.host(name);
+        state.sent_by(host)
+    }
+
     /// Returns the names of all hosts.
     #[cfg(test)]
     pub(super) fn host_names(&self) -> Vec<String> {

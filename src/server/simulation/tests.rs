@@ -50,6 +50,7 @@ mod restarts;
 mod role_changes;
 mod routing;
 mod safe_to_stop;
+mod scale;
 mod scenario;
 mod seeds;
 mod share_changes;

@@ -31,6 +31,8 @@ type Port = mpsc::Sender<Box<dyn Stream>>;
 struct Host {
     name: String,
     last_port: u16,
+    /// The number of writes and of bytes written.
+    sent: (u64, u64),
 }
 
 #[derive(Default)]
@@ -54,8 +56,6 @@ pub(super) struct State {
     pub(super) deliveries: Deliveries,
     began: Option<Instant>,
     history: DefaultHasher,
-    /// The number of writes and of bytes written.
-    sent: (u64, u64),
 }
 
 impl State {
@@ -73,7 +73,6 @@ impl State {
             deliveries: Deliveries::default(),
             began: None,
             history: DefaultHasher::new(),
-            sent: (0, 0),
         }
     }
 
@@ -82,7 +81,13 @@ impl State {
     }
 
     pub(super) fn sent(&self) -> (u64, u64) {
-        self.sent
+        self.hosts()
+            .map(|host| self.sent_by(host))
+            .fold((0, 0), |sum, sent| (sum.0 + sent.0, sum.1 + sent.1))
+    }
+
+    pub(super) fn sent_by(&self, host: HostId) -> (u64, u64) {
+        self.hosts[usize::from(host)].sent
     }
 
     fn record_event(&mut self, now: Instant, event: impl Hash) {
@@ -104,6 +109,7 @@ impl State {
                 self.hosts.push(Host {
                     name: name.to_owned(),
                     last_port: EPHEMERAL_PORTS_START,
+                    sent: (0, 0),
                 });
                 self.hosts.len() - 1
             });
@@ -303,9 +309,10 @@ impl State {
             return Progress::WouldBlock(peer_end.and_then(|(_, at)| at).filter(|at| *at > now));
         }
         let bytes = Bytes::copy_from_slice(&bytes[..part]);
+        let sent = &mut self.hosts[usize::from(to.link.0)].sent;
+        sent.0 += 1;
+        sent.1 += part as u64;
         self.record_event(now, (flow, &bytes));
-        self.sent.0 += 1;
-        self.sent.1 += part as u64;
         self.send(flow, Content::Bytes(bytes), now);
         Progress::Done(part)
     }
