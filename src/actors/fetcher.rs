@@ -27,14 +27,14 @@ use actix::prelude::*;
 
 pub use self::parts::{CatchUpParts, FetcherCount, FetcherParts, RepairerParts};
 pub use self::repairer::Repairer;
-use self::replica_fetcher::{Address, Change, Follow, Leader, ReplicaFetcher, Stop};
+use self::replica_fetcher::{Change, Follow, Leader, ReplicaFetcher, Stop};
 use super::partition::host::HostIndex;
 use super::partition::lookup::find;
 use super::partition::messages::PartitionKey;
 use super::runtime::panic_watch::PanicWatch;
 use super::runtime::placement::Placement;
 use crate::control_plane::MetadataChanged;
-use milena_metadata::{Delta, Image};
+use milena_metadata::{BrokerRoute, Delta, Image};
 use milena_wire::model::{BrokerId, LeaderEpoch};
 
 /// A leader, and the index of one of its fetchers.
@@ -53,8 +53,8 @@ pub struct ReplicaFetchers {
     /// This broker's epoch, which its fetch requests carry.
     broker_epoch: Arc<AtomicI64>,
     followed: BTreeMap<PartitionKey, (BrokerId, LeaderEpoch)>,
-    /// The address that is in use for each leader.
-    leaders: BTreeMap<BrokerId, Address>,
+    /// The route that is in use for each leader.
+    leaders: BTreeMap<BrokerId, BrokerRoute>,
     running: BTreeMap<FetcherId, RunningFetcher>,
     /// The newest metadata.
     image: Arc<Image>,
@@ -103,7 +103,7 @@ impl ReplicaFetchers {
         let follows = leader != BrokerId::NONE
             && leader != self.parts.broker
             && partition.replicas.contains(&self.parts.broker);
-        let is_known = follows && self.address_of(image, leader).is_some();
+        let is_known = follows && self.route_to(image, leader).is_some();
         is_known.then_some((leader, partition.leader_epoch))
     }
 
@@ -117,12 +117,8 @@ impl ReplicaFetchers {
         })
     }
 
-    fn address_of(&self, image: &Image, leader: BrokerId) -> Option<Address> {
-        let endpoints = &image.brokers.get(&leader)?.endpoints;
-        let endpoint = endpoints
-            .iter()
-            .find(|endpoint| *endpoint.listener == *self.parts.listener)?;
-        Some((endpoint.host.clone(), endpoint.port))
+    fn route_to(&self, image: &Image, leader: BrokerId) -> Option<BrokerRoute> {
+        image.brokers.get(&leader)?.route(&self.parts.listener)
     }
 
     /// Returns the partitions whose leader may have changed.
@@ -142,11 +138,10 @@ impl ReplicaFetchers {
             .map(|changed| (changed.topic.id, changed.partition));
         let mut keys: BTreeSet<_> = of_topics.chain(changed).collect();
         for broker in &delta.brokers_changed {
-            let address = self.address_of(image, *broker);
-            if self.leaders.get(broker) == address.as_ref() {
+            if self.leaders.get(broker) == self.route_to(image, *broker).as_ref() {
                 continue;
             }
-            // The broker's address is new or has changed, so restart its fetchers.
+            // The broker is new, or has restarted or moved, so restart its fetchers.
             self.leaders.remove(broker);
             self.stop_fetchers_of(*broker);
             let led = image.topics.values().flat_map(|topic| {
@@ -223,13 +218,13 @@ impl ReplicaFetchers {
         image: &Image,
         ctx: &mut Context<Self>,
     ) -> Option<RunningFetcher> {
-        let address = self.address_of(image, leader)?;
-        self.leaders.insert(leader, address.clone());
+        let route = self.route_to(image, leader)?;
+        self.leaders.insert(leader, route.clone());
         let watch = self.watch((leader, index), ctx);
         let leader = Leader {
             id: leader,
             index,
-            address,
+            route,
         };
         let mut parts = self.parts.clone();
         parts.limits.bytes_max = self.response_bytes_max();

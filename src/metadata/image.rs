@@ -218,7 +218,27 @@ pub struct BrokerImage {
     pub fenced: bool,
 }
 
+/// The address of one process of a broker. A connection must be replaced when any part changes: a
+/// broker can return under the same name, while its former IP address drops all packets.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[doc(hidden)]
+pub struct BrokerRoute {
+    pub host: String,
+    pub port: u16,
+    broker_epoch: i64,
+}
+
 impl BrokerImage {
+    /// Returns the route to the broker's current process through a listener.
+    #[doc(hidden)]
+    pub fn route(&self, listener: &str) -> Option<BrokerRoute> {
+        self.endpoint(listener).map(|endpoint| BrokerRoute {
+            host: endpoint.host.clone(),
+            port: endpoint.port,
+            broker_epoch: self.broker_epoch,
+        })
+    }
+
     pub fn endpoint(&self, listener: &str) -> Option<&Endpoint> {
         self.endpoints
             .iter()

@@ -38,7 +38,9 @@ pub use config_layers::{
 };
 pub use delta::{Delta, PartitionDelta, Touched};
 pub use effective_config::EffectiveConfig;
-pub use image::{BrokerImage, ConfigValues, Endpoint, Image, PartitionImage, TopicImage};
+pub use image::{
+    BrokerImage, BrokerRoute, ConfigValues, Endpoint, Image, PartitionImage, TopicImage,
+};
 pub use partition_history::{PartitionChanges, PartitionHistory};
 pub use records::{ConfigResource, MetadataRecord, ResourceKind};
 pub use refusal::Refusal;

@@ -1,7 +1,8 @@
 //! Connections from a coordinator to other brokers.
 //!
 //! Each connection has a queue, and a task that turns the queued items into requests. A connection
-//! is opened on first use and replaced when the broker's address changes.
+//! is opened on first use. It is closed, and its requests fail, when the broker is fenced or
+//! registers again, because a machine that has failed may never close it.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -9,8 +10,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
+use tokio::task::JoinHandle;
 
-use milena_metadata::Image;
+use milena_metadata::{BrokerRoute, Image};
 use milena_net::Network;
 use milena_net::connector::{Connector, ConnectorOptions, PeerCheck, Random};
 use milena_wire::model::{BrokerId, ClusterId};
@@ -30,11 +32,17 @@ pub struct PeerSettings {
     pub timeout: Duration,
 }
 
-/// Dropping a peer closes its queue, which ends its task and its connection.
+/// Dropping a peer ends its task and its connection, and drops its items.
 struct Peer<T> {
-    host: String,
-    port: u16,
+    route: BrokerRoute,
     queue: mpsc::UnboundedSender<T>,
+    task: JoinHandle<()>,
+}
+
+impl<T> Drop for Peer<T> {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
 }
 
 /// One queue of `T` per broker.
@@ -64,28 +72,15 @@ impl<T> Peers<T> {
         item: T,
         task: impl FnOnce(Connector, mpsc::UnboundedReceiver<T>) -> F,
     ) {
-        let Some(endpoint) = image.brokers.get(&broker).and_then(|registration| {
-            registration
-                .endpoints
-                .iter()
-                .find(|endpoint| *endpoint.listener == *self.settings.listener)
-        }) else {
+        let Some(route) = self.route_to(image, broker) else {
             return;
         };
         let mut peers = self.peers.borrow_mut();
-        let is_connected = peers
-            .get(&broker)
-            .is_some_and(|peer| peer.host == endpoint.host && peer.port == endpoint.port);
-        if !is_connected {
-            let connector = self.connect(broker, &endpoint.host, endpoint.port);
+        if peers.get(&broker).is_none_or(|peer| peer.route != route) {
+            let connector = self.connect(broker, &route.host, route.port);
             let (queue, receiver) = mpsc::unbounded_channel();
-            milena_net::spawn(task(connector, receiver));
-            let peer = Peer {
-                host: endpoint.host.clone(),
-                port: endpoint.port,
-                queue,
-            };
-            peers.insert(broker, peer);
+            let task = milena_net::spawn(task(connector, receiver));
+            peers.insert(broker, Peer { route, queue, task });
         }
         if let Some(peer) = peers.get(&broker) {
             // If the task has stopped, the item is dropped too.
@@ -93,11 +88,16 @@ impl<T> Peers<T> {
         }
     }
 
-    /// Closes the connections to brokers that are no longer registered.
-    pub(crate) fn retain_registered(&self, image: &Image) {
-        self.peers
-            .borrow_mut()
-            .retain(|broker, _| image.brokers.contains_key(broker));
+    /// Closes the connections to processes that are no longer registered and unfenced.
+    pub(crate) fn retain_alive(&self, image: &Image) {
+        self.peers.borrow_mut().retain(|broker, peer| {
+            let is_alive = image.brokers.get(broker).is_some_and(|it| !it.fenced);
+            is_alive && self.route_to(image, *broker).as_ref() == Some(&peer.route)
+        });
+    }
+
+    fn route_to(&self, image: &Image, broker: BrokerId) -> Option<BrokerRoute> {
+        image.brokers.get(&broker)?.route(&self.settings.listener)
     }
 
     fn connect(&self, broker: BrokerId, host: &str, port: u16) -> Connector {

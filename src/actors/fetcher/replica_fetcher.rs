@@ -25,21 +25,19 @@ use crate::partition::throttles::Throttle;
 use crate::runtime::deadline_timer::{DeadlineTimer, Timeout};
 use crate::runtime::gather::Slot;
 use crate::runtime::panic_watch::PanicWatch;
+use milena_metadata::BrokerRoute;
 use milena_net::connector::{Connector, ConnectorOptions, PeerCheck};
 use milena_replication::catch_up::{Appended, CatchUp};
 use milena_replication::fetcher::{Fetch, FetchOutcome, Fetcher, Position, Step, Task};
 use milena_wire::model::{BrokerId, LeaderEpoch, Moment};
 use milena_wire::record::BatchHeader;
 
-/// A leader's host and port.
-pub(super) type Address = (String, u16);
-
 /// The leader of a fetcher.
 pub(super) struct Leader {
     pub(super) id: BrokerId,
     /// The index of this fetcher among those for the leader.
     pub(super) index: usize,
-    pub(super) address: Address,
+    pub(super) route: BrokerRoute,
 }
 
 /// A partition to follow.
@@ -120,7 +118,7 @@ impl ReplicaFetcher {
         };
         let network = Arc::clone(&parts.network);
         let random = Arc::clone(&parts.random);
-        let (host, port) = leader.address;
+        let BrokerRoute { host, port, .. } = leader.route;
         let check = PeerCheck::broker(&parts.cluster_id, leader.id);
         ReplicaFetcher {
             connector: Connector::start_checked(network, (&host, port), check, options, random),

@@ -75,7 +75,7 @@ impl ShareContext {
     }
 
     pub(super) fn set_image(&self, image: Arc<Image>) {
-        self.peers.retain_registered(&image);
+        self.peers.retain_alive(&image);
         *self.image.borrow_mut() = image;
     }
 

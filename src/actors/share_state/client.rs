@@ -6,11 +6,12 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 
-use actix::Addr;
+use actix::{Addr, Recipient};
 use tokio::sync::oneshot;
 
 use super::dispatcher::{ClientParts, Dispatcher, Submit};
 use super::remote::CallResult;
+use crate::control_plane::MetadataChanged;
 use crate::partition::host::HostIndex;
 use crate::runtime::placement::Placement;
 use milena_coordination::share_state::ShareStates;
@@ -54,6 +55,14 @@ impl ShareStateClient {
             thread.start(move |_| Dispatcher::new(parts))
         });
         ShareStateClient(Backend::Cluster(dispatchers.collect()))
+    }
+
+    /// Returns the actors that must learn of metadata changes.
+    pub fn listeners(&self) -> Vec<Recipient<MetadataChanged>> {
+        match &self.0 {
+            Backend::Cluster(all) => all.iter().cloned().map(Addr::recipient).collect(),
+            Backend::Unavailable | Backend::Memory(_) => Vec::new(),
+        }
     }
 
     /// Returns a client for tests. It applies each request at once to a state machine without a log.

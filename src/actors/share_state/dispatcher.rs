@@ -16,6 +16,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::remote::{self, CallResult, RemoteCall};
 use super::shard::{StateCall, StateResult};
 use super::{ShareStateRouter, exists, state_partition};
+use crate::control_plane::MetadataChanged;
 use crate::coordinator::peers::{PeerSettings, Peers};
 use crate::runtime::clock::Clock;
 use crate::runtime::gather::Slot;
@@ -145,6 +146,14 @@ impl Dispatcher {
 
 impl Actor for Dispatcher {
     type Context = Context<Self>;
+}
+
+impl Handler<MetadataChanged> for Dispatcher {
+    type Result = ();
+
+    fn handle(&mut self, changed: MetadataChanged, _: &mut Context<Self>) {
+        self.peers.retain_alive(&changed.image);
+    }
 }
 
 impl Handler<Submit> for Dispatcher {

@@ -112,7 +112,7 @@ impl Coordinator for ShardContext {
     }
 
     fn set_image(&self, image: Arc<Image>) {
-        self.leaders.retain_registered(&image);
+        self.leaders.retain_alive(&image);
         self.metadata.set_image(image);
     }
 

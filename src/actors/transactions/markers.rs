@@ -110,10 +110,10 @@ impl Markers {
         }))
     }
 
-    /// Updates the metadata and closes the connections to unregistered brokers.
+    /// Updates the metadata and closes the connections to brokers that are gone.
     pub(super) fn set_image(&self, image: &Arc<Image>) {
         self.0.image.replace(Arc::clone(image));
-        self.0.leaders.retain_registered(image);
+        self.0.leaders.retain_alive(image);
     }
 
     /// Spawns a task that retries the job until all markers are written or its shard stops.

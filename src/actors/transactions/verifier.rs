@@ -16,6 +16,7 @@ use arc_swap::ArcSwap;
 
 use self::coordinators::Coordinators;
 use super::router::TransactionRouter;
+use crate::control_plane::MetadataChanged;
 use crate::coordinator::peers::PeerSettings;
 use crate::partition::txn_verification::Verify;
 use crate::runtime::clock::Clock;
@@ -109,6 +110,14 @@ fn kind_of(verify: &Verify) -> (bool, ProducerId, ProducerEpoch) {
 
 impl Actor for Verifier {
     type Context = Context<Self>;
+}
+
+impl Handler<MetadataChanged> for Verifier {
+    type Result = ();
+
+    fn handle(&mut self, changed: MetadataChanged, _: &mut Context<Self>) {
+        self.coordinators.retain_alive(&changed.image);
+    }
 }
 
 impl Handler<Verify> for Verifier {

@@ -97,7 +97,7 @@ impl MetadataListeners {
         let transactions = TransactionRouter::default();
         let verifier =
             transactions::start_verifier(config, environment, world, id, image, &transactions);
-        opening.verifier = Some(verifier);
+        opening.verifier = Some(verifier.clone().recipient());
         let (share_state, share_state_topic) =
             share_state::start_client(config, environment, world, id, image, &places);
         let lease = startup::leader_lease(&tables, &opening);
@@ -130,7 +130,8 @@ impl MetadataListeners {
         let (quota, updater) = ConnectionLimitUpdater::watch(config, &environment.metrics);
         let limits = StateLimits::watch(&tables, &settings, ids, &disks.producer_memory, image);
         others.extend([cleaner.clone().recipient(), fetchers.clone().recipient()]);
-        others.push(updater);
+        others.extend([updater, verifier.recipient()]);
+        others.extend(share_state.client.listeners());
         let hosts = router.hosts().iter().cloned().map(Addr::recipient);
         let hold = disks.hold.listen(tables);
         MetadataListeners {

@@ -13,7 +13,6 @@ use milena_actors::control_plane::MetadataChanged;
 use milena_actors::coordinator::quota::EntryQuota;
 use milena_actors::groups::context::CoordinatorSettings;
 use milena_actors::partition::host::{HostIndex, PartitionRouter};
-use milena_actors::partition::txn_verification::Verify;
 use milena_actors::runtime::placement::Placement;
 use milena_actors::transactions::context::TransactionSettings;
 use milena_actors::transactions::host::TransactionHost;
@@ -34,7 +33,7 @@ pub(super) fn start_verifier(
     cluster_id: &str,
     latest_image: &Arc<ArcSwap<Image>>,
     router: &TransactionRouter,
-) -> Recipient<Verify> {
+) -> Addr<Verifier> {
     let tables = config.tables();
     let file = EffectiveConfig::of_file(&tables);
     let verifies = {
@@ -63,7 +62,7 @@ pub(super) fn start_verifier(
             file.millis(key!("add.partitions.to.txn.retry.backoff.max.ms")),
         ),
     };
-    Verifier::new(parts).start().recipient()
+    Verifier::new(parts).start()
 }
 
 /// Starts one transaction host per arbiter, with the same incarnation as the group coordinator.

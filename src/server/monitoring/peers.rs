@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use milena_metadata::Image;
+use milena_metadata::{BrokerRoute, Image};
 use milena_net::Network;
 use milena_net::connector::{Connector, ConnectorOptions, PeerCheck, Random};
 use milena_wire::model::{BrokerId, ClusterId};
@@ -18,23 +18,22 @@ pub(crate) struct Peers {
     pub(crate) client_id: String,
 }
 
-/// The connectors to other brokers with their addresses. They run on the thread that first uses
+/// The connectors to other brokers with their routes. They run on the thread that first uses
 /// them, and close when they are dropped.
 #[derive(Default)]
-pub(super) struct PeerConnections(BTreeMap<BrokerId, ((String, u16), Connector)>);
+pub(super) struct PeerConnections(BTreeMap<BrokerId, (BrokerRoute, Connector)>);
 
 impl PeerConnections {
-    /// Returns the connector to a broker, creating it if its address is new.
+    /// Returns the connector to a broker, creating it if the broker has restarted or moved.
     pub(super) fn get(
         &mut self,
         peers: &Peers,
         image: &Image,
         broker: BrokerId,
     ) -> Option<Connector> {
-        let endpoint = image.brokers.get(&broker)?.endpoint(&peers.listener)?;
-        let address = (endpoint.host.clone(), endpoint.port);
+        let route = image.brokers.get(&broker)?.route(&peers.listener)?;
         if let Some((known, connector)) = self.0.get(&broker)
-            && *known == address
+            && *known == route
         {
             return Some(connector.clone());
         }
@@ -46,8 +45,8 @@ impl PeerConnections {
         let random = Arc::clone(&peers.random);
         let check = PeerCheck::broker(&peers.cluster_id, broker);
         let connector =
-            Connector::start_checked(network, (&address.0, address.1), check, options, random);
-        self.0.insert(broker, (address, connector.clone()));
+            Connector::start_checked(network, (&route.host, route.port), check, options, random);
+        self.0.insert(broker, (route, connector.clone()));
         Some(connector)
     }
 

@@ -48,6 +48,11 @@ impl Coordinators {
         Coordinators(Rc::new(Inner { parts, peers }))
     }
 
+    /// Fails the requests to brokers that are gone.
+    pub(super) fn retain_alive(&self, image: &Image) {
+        self.0.peers.retain_alive(image);
+    }
+
     /// Sends a request. One that adds partitions is retried for a limited time on
     /// CONCURRENT_TRANSACTIONS.
     pub(super) fn send(
