@@ -24,6 +24,7 @@ use self::reports::ReportSource;
 use super::authorization::Authorization;
 use super::client_metrics::ClientMetrics;
 use super::data_path::DataPath;
+use super::departed_brokers::DepartedBrokers;
 use super::quotas::ClientQuotas;
 use crate::registry_link::RegistryLink;
 use milena_actors::schema_log::SchemaLog;
@@ -86,6 +87,7 @@ pub struct Gateway {
     pub records: RecordMetrics,
     pub outcomes: OutcomeMetrics,
     pub data: Rc<DataPath>,
+    pub departed_brokers: DepartedBrokers,
 }
 
 /// The latency histograms of the served requests.

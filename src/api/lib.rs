@@ -19,6 +19,7 @@ pub mod connection;
 pub mod controller_listener;
 mod data;
 pub mod data_path;
+pub mod departed_brokers;
 pub mod description_turns;
 pub mod descriptions;
 pub mod dispatch;

@@ -5,6 +5,7 @@ use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use crate::cluster_view::ClusterView;
+use crate::departed_brokers::is_librdkafka;
 use crate::gateway::Gateway;
 use crate::internal_topics;
 use crate::request_context::{
@@ -99,7 +100,15 @@ pub(crate) async fn handle(
             .await
         }
     };
-    let mut response = cluster(gateway, listener);
+    let is_librdkafka = || {
+        context
+            .connection
+            .software()
+            .is_some_and(|it| is_librdkafka(&it))
+    };
+    let lists_departed =
+        names_topics && !topics.is_empty() && !lease.is_expired() && is_librdkafka();
+    let mut response = cluster(gateway, listener, lists_departed);
     response.topics = topics;
     if names_topics && lease.is_expired() {
         omit_if_useless(&mut response, gateway.config.broker_id);
@@ -278,11 +287,17 @@ fn new_topic(gateway: &Gateway, name: &str) -> NewTopic {
     TopicDefaults::of_file(&gateway.config.tables).automatic_topic(name)
 }
 
-fn cluster(gateway: &Gateway, listener: &str) -> MetadataResponse {
+fn cluster(gateway: &Gateway, listener: &str, lists_departed: bool) -> MetadataResponse {
     let image = gateway.image.load();
     let view = ClusterView::new(&image, listener);
+    let departed = lists_departed.then(|| gateway.departed_brokers.recent(&image));
+    let departed = departed.iter().flat_map(|ids| {
+        let fenced = view.fenced_brokers();
+        fenced.filter(|(broker, _)| ids.contains(&broker.id))
+    });
     let brokers = view
         .brokers()
+        .chain(departed)
         .map(|(broker, endpoint)| {
             message!(MetadataResponseBroker {
                 node_id: broker.id.0,

@@ -329,6 +329,7 @@ impl Fixture {
         let gateway = Rc::new(Gateway {
             image,
             data: Rc::new(no_partitions(tables.clone())),
+            departed_brokers: Default::default(),
             quotas: Arc::new(ClientQuotas::new(&tables)),
             client_metrics: Arc::new(crate::client_metrics::ClientMetrics::new(
                 &tables,

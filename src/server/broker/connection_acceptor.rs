@@ -265,6 +265,7 @@ impl ConnectionAcceptor {
             records: parts.metrics.records,
             outcomes: parts.metrics.outcomes,
             data: Rc::new(data),
+            departed_brokers: Default::default(),
         };
         ConnectionAcceptor {
             siblings,
