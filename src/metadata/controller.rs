@@ -43,7 +43,8 @@ pub use features::{
     records_level, share_level, streams_level,
 };
 pub use operations::{
-    ADVANCE_INTERVAL, LoadReport, LoadSummary, PENDING_FACTOR, pending_factors, require_operations,
+    ADVANCE_INTERVAL, LoadReport, LoadSummary, MovePlanning, PENDING_FACTOR, PlannedMoves,
+    pending_factors, require_operations,
 };
 pub use pipeline::{ControllerUnavailable, Leadership, Pipeline, ProposeError, Step};
 pub use requests::{

@@ -9,6 +9,7 @@
 //! needs in order to finish.
 
 mod automatic;
+mod background;
 mod execution;
 mod goals;
 mod loads;
@@ -18,6 +19,7 @@ mod progress;
 
 use std::time::Duration;
 
+pub use background::{MovePlanning, PlannedMoves};
 pub use loads::{LoadReport, LoadSummary};
 pub use pending_factors::{PENDING_FACTOR, pending_factors};
 
@@ -26,7 +28,9 @@ use super::features::{RECORDS_VERSION, records_level};
 use crate::image::Image;
 use crate::refusal::Refusal;
 use milena_wire::model::BrokerId;
-use milena_wire::model::operations::{ClusterRebalance, ClusterRebalancePlan, LEVEL, Operation};
+use milena_wire::model::operations::{
+    ClusterRebalance, ClusterRebalancePlan, Goal, LEVEL, Operation,
+};
 
 /// The interval at which the active controller submits `Request::AdvanceOperations` to itself.
 pub const ADVANCE_INTERVAL: Duration = Duration::from_millis(500);
@@ -39,6 +43,10 @@ pub(super) struct OperationsState {
     triggers: automatic::Triggers,
     /// The time until the remaining replicas of a draining broker are planned again.
     replan_in: Duration,
+    /// The goal of an automatic rebalance whose moves must be planned before the next step.
+    wanted_goal: Option<Goal>,
+    /// The moves that were planned for the current request.
+    planned_moves: Option<PlannedMoves>,
 }
 
 /// Checks that every node can read the records and messages of operations.

@@ -9,7 +9,9 @@ use std::collections::VecDeque;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Controller, Plan, Random, Reply, Request, UncleanElection};
+use super::{
+    Controller, MovePlanning, Plan, PlannedMoves, Random, Reply, Request, UncleanElection,
+};
 use crate::image::Image;
 use crate::records::MetadataRecord;
 use milena_wire::model::BrokerId;
@@ -163,6 +165,26 @@ impl<A> Pipeline<A> {
         let mut steps = Vec::new();
         self.hold(caller, plan, needs_majority, &mut steps);
         self.propose(&mut steps);
+        steps
+    }
+
+    /// Returns the work that a request needs first, if that is too much for the controller's thread.
+    pub fn take_move_planning(&mut self, request: &Request) -> Option<MovePlanning> {
+        let can_plan = self.unavailable().is_none();
+        can_plan.then(|| self.controller.take_move_planning(request))?
+    }
+
+    /// Like [`handle`](Pipeline::handle), with the result of that work.
+    pub fn handle_with_moves(
+        &mut self,
+        request: Request,
+        moves: PlannedMoves,
+        caller: A,
+        random: Random<'_>,
+    ) -> Vec<Step<A>> {
+        self.controller.set_planned_moves(Some(moves));
+        let steps = self.handle(request, caller, random);
+        self.controller.set_planned_moves(None);
         steps
     }
 

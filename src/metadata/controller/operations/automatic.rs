@@ -69,8 +69,12 @@ impl Planner<'_, '_> {
         let Some(goal) = self.due_goal() else {
             return;
         };
+        let is_blocked = has_reassignments(self.image());
+        if !is_blocked && self.waits_for_moves(&goal) {
+            return;
+        }
         self.controller.operations.triggers.reset();
-        if has_reassignments(self.image()) {
+        if is_blocked {
             return;
         }
         // An empty balance is recorded too, because that covers the new brokers.

@@ -6,10 +6,11 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::loads::Loads;
 use crate::balance::{self, DISK_TARGET_PERCENT, Role, Scope};
 use crate::controller::Planner;
 use crate::controller::requested_elections::validate_preferred_election;
-use crate::image::{BrokerImage, PartitionImage, TopicImage};
+use crate::image::{BrokerImage, Image, PartitionImage, TopicImage};
 use crate::records::PlannedMove;
 use crate::refusal::Refusal;
 use milena_wire::model::operations::{BrokerChange, ClusterRebalancePlan, Goal, ListedMove, Load};
@@ -19,6 +20,7 @@ use milena_wire::model::{BrokerId, TopicId};
 const LISTED_MOVES_MAX: usize = 1000;
 
 /// The moves for a goal, and their description.
+#[derive(Debug)]
 pub(super) struct Proposal {
     pub(super) moves: Vec<((TopicId, i32), PlannedMove)>,
     pub(super) plan: ClusterRebalancePlan,
@@ -50,7 +52,11 @@ fn refuse<T>(message: String) -> Result<T, Refusal> {
 
 impl Planner<'_, '_> {
     /// Validates a new goal and plans it.
-    pub(super) fn propose(&self, goal: &Goal, voters: &[BrokerId]) -> Result<Proposal, Refusal> {
+    pub(super) fn propose(
+        &mut self,
+        goal: &Goal,
+        voters: &[BrokerId],
+    ) -> Result<Proposal, Refusal> {
         if let Some(running) = self.image().operations.running() {
             return refuse(format!(
                 "The cluster is running {running}. Wait for it with `milena balance wait`, or end \
@@ -140,9 +146,17 @@ impl Planner<'_, '_> {
         }
         Ok(())
     }
+}
 
-    /// Plans the moves for a valid goal.
-    pub(super) fn plan_moves(&self, goal: &Goal) -> Result<Proposal, Refusal> {
+/// The state of the cluster from which moves are planned.
+pub(super) struct MovePlanner<'a> {
+    pub(super) image: &'a Image,
+    pub(super) loads: &'a Loads,
+}
+
+impl MovePlanner<'_> {
+    /// Plans the moves for a goal.
+    pub(super) fn plan(&self, goal: &Goal) -> Result<Proposal, Refusal> {
         let input = self.planner_input(goal)?;
         let scope = match goal {
             Goal::Balance => Scope::Everything,
@@ -162,7 +176,7 @@ impl Planner<'_, '_> {
             ));
         }
         if *goal == Goal::Balance {
-            let image = self.image();
+            let image = self.image;
             let partitions = image.topics.values().flat_map(|topic| &topic.partitions);
             let electable = |it: &&_| validate_preferred_election(image, it).is_ok();
             proposal.plan.elections = partitions.filter(electable).count() as u64;
@@ -171,7 +185,7 @@ impl Planner<'_, '_> {
     }
 
     fn planner_input(&self, goal: &Goal) -> Result<Input<'_>, Refusal> {
-        let image = self.image();
+        let image = self.image;
         let mut input = Input {
             brokers: self.planner_brokers(goal),
             partitions: Vec::new(),
@@ -212,7 +226,7 @@ impl Planner<'_, '_> {
                     topic: number,
                     out_of_sync: out_of_sync.copied().collect(),
                     replicas,
-                    bytes: self.loads().partition_bytes((topic.id, index), partition),
+                    bytes: self.loads.partition_bytes((topic.id, index), partition),
                     factor,
                     is_pinned,
                 });
@@ -222,7 +236,7 @@ impl Planner<'_, '_> {
     }
 
     fn planner_brokers(&self, goal: &Goal) -> Vec<balance::Broker> {
-        let registered = &self.image().brokers;
+        let registered = &self.image.brokers;
         let leaving = match goal {
             Goal::Decommission { brokers, .. } => brokers.as_slice(),
             _ => &[],
@@ -236,7 +250,7 @@ impl Planner<'_, '_> {
                 Some(broker) if self.frozen_reason(broker).is_some() => Role::Frozen,
                 Some(_) => Role::Open,
             },
-            disk: self.loads().disk(*id),
+            disk: self.loads.disk(*id),
         };
         ids.into_iter().map(broker).collect()
     }
@@ -245,7 +259,7 @@ impl Planner<'_, '_> {
     fn frozen_reason(&self, broker: &BrokerImage) -> Option<&'static str> {
         if broker.fenced {
             Some("is down")
-        } else if self.image().operations.is_in_maintenance(broker.id) {
+        } else if self.image.operations.is_in_maintenance(broker.id) {
             Some("is in maintenance")
         } else {
             broker.is_cordoned().then_some("is cordoned")
@@ -256,9 +270,9 @@ impl Planner<'_, '_> {
         let warning = |broker: &balance::Broker| {
             let id = broker.id;
             let percent = broker.disk.map_or(0, |disk| disk.percent_with(0));
-            if let Some(reason) = self.frozen_reason(self.image().brokers.get(&id)?) {
+            if let Some(reason) = self.frozen_reason(self.image.brokers.get(&id)?) {
                 Some(format!("broker {id} {reason}, so it receives no replicas"))
-            } else if !self.loads().has_report(id) && brokers.len() > 1 {
+            } else if !self.loads.has_report(id) && brokers.len() > 1 {
                 Some(format!(
                     "broker {id} has not reported its sizes to the controller yet, so the plan may \
                      underestimate them"

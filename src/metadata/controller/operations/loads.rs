@@ -32,7 +32,7 @@ pub struct LoadSummary {
 }
 
 /// The latest report of each broker, with the sum of its replicas.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct Loads(BTreeMap<BrokerId, (LoadReport, u64)>);
 
 impl Loads {

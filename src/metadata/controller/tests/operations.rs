@@ -609,3 +609,40 @@ fn the_size_of_a_rebalance_follows_its_partitions() {
     cluster.finish_rebalance();
     assert_eq!(cluster.latest().bytes_done, 36 * GIB);
 }
+
+#[test]
+fn only_a_large_cluster_has_its_moves_planned_elsewhere() {
+    let request = Request::Operate {
+        operation: Op::Plan(Goal::Balance),
+        voters: Vec::new(),
+    };
+    let mut small = with_topic(4, 2_000, 1);
+    assert!(small.controller.take_move_planning(&request).is_none());
+    let mut large = with_topic(4, 2_400, 1);
+    let planning = large.controller.take_move_planning(&request).unwrap();
+    // The plan comes from the copy, and its moves are skipped.
+    let topics = vec![TopicRef::Name("t".to_owned())];
+    large.submit(Request::DeleteTopics { topics });
+    large.controller.set_planned_moves(Some(planning.run()));
+    assert_eq!(large.start_goal(Goal::Balance).unwrap().moves, 600);
+    large.idle(1);
+    let rebalance = large.latest();
+    let expected = (ClusterRebalanceState::Completed, 600);
+    assert_eq!((rebalance.state, rebalance.moves_skipped), expected);
+}
+
+#[test]
+fn an_automatic_balance_of_a_large_cluster_waits_for_its_moves() {
+    let mut cluster = with_topic(4, 2_400, 1);
+    cluster.report(0, &[0; 4]);
+    cluster.configure(ResourceKind::Broker, "", "milena.balance.enable", "true");
+    cluster.idle(20);
+    assert_eq!(cluster.image().operations.rebalance, None);
+    let step = Request::AdvanceOperations {
+        without_vote: Vec::new(),
+    };
+    let planning = cluster.controller.take_move_planning(&step).unwrap();
+    cluster.controller.set_planned_moves(Some(planning.run()));
+    cluster.submit(step);
+    assert_eq!(cluster.latest().moves, 600);
+}
