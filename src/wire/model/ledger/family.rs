@@ -54,24 +54,32 @@ fn is_separator(character: char) -> bool {
 }
 
 /// Returns the text before the first number or random word of a name, if it has one. A word with
-/// letters and a single digit, such as `k8s` or `v2`, is not generated.
+/// letters and a single digit, such as `k8s` or `v2`, is not generated. Neither is a single digit
+/// before an ordinary word, as in `eu-west-1.billing`.
 pub fn generated_prefix(name: &str) -> Option<&str> {
     let mut start = 0;
+    // The start of the single digits that precede the current word.
+    let mut digits_start = None;
     for word in name.split(is_separator) {
         let digits = word.bytes().filter(u8::is_ascii_digit).count();
         let is_hex = word.bytes().all(|byte| byte.is_ascii_hexdigit());
-        if is_hex && word.len() >= UUID_WORD_BYTES {
-            return Some(&name[..start]);
-        }
-        if digits >= 2 || (digits == 1 && word.len() == 1) {
+        if digits >= 2 || (is_hex && word.len() >= UUID_WORD_BYTES) {
             let stem = word.trim_end_matches(|it: char| it.is_ascii_digit());
             let ends_with_counter = !is_hex && stem.len() + digits == word.len();
-            let kept = if ends_with_counter { stem.len() } else { 0 };
-            return Some(&name[..start + kept]);
+            return Some(if ends_with_counter {
+                &name[..start + stem.len()]
+            } else {
+                &name[..digits_start.unwrap_or(start)]
+            });
+        }
+        if digits == 1 && word.len() == 1 {
+            digits_start.get_or_insert(start);
+        } else if !word.is_empty() {
+            digits_start = None;
         }
         start += word.len() + 1;
     }
-    None
+    digits_start.map(|end| &name[..end])
 }
 
 impl Ledger<Family> {

@@ -17,6 +17,9 @@ fn generated_names_belong_to_the_family_of_their_prefix() {
         ("web-7d9f8b6x5-xbkzp", "web-*"),
         ("příliš€-42", "příliš€-*"),
         ("abc45678-12cd", "names without a prefix"),
+        ("prod-eu-1-billing", "prod-eu-1-billing"),
+        ("eu-west-1.sink-0-17", "eu-west-1.sink-*"),
+        ("eu-west-1.job17", "eu-west-1.job*"),
         ("billing-e2e", "billing-e2e"),
         ("", ""),
     ] {
