@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use self::outage::Outage;
 use super::exposition::{Exposition, Kind, labels};
 use milena_wire::model::health::Problem;
-use milena_wire::model::{Timestamp, TopicPartition};
+use milena_wire::model::{Offset, Timestamp, TopicPartition};
 
 /// A counter of tiered storage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -332,8 +332,29 @@ impl PartitionTierMetrics {
 
     /// Keeps the reason why an operation makes no progress, until it succeeds.
     pub fn stalled(&self, operation: TierOperation, error: String) {
+        self.record_failure(operation, None, error);
+    }
+
+    /// Like [`failed`](Self::failed), for a read of the segment with this base offset, if of any.
+    pub fn read_failed(&self, segment: Option<Offset>, error: &dyn fmt::Display) {
+        self.add(TierOperation::Fetch.errors(), 1);
+        self.record_failure(TierOperation::Fetch, segment, error.to_string());
+    }
+
+    /// Clears the failure of a read, unless it concerns another segment.
+    pub fn read_succeeded(&self, segment: Option<Offset>) {
+        let outage = lock(&self.status)
+            .outages
+            .get(&TierOperation::Fetch)
+            .copied();
+        if outage.is_none_or(|outage| outage.ends_with(segment)) {
+            self.succeeded(TierOperation::Fetch);
+        }
+    }
+
+    fn record_failure(&self, operation: TierOperation, segment: Option<Offset>, error: String) {
         let mut status = lock(&self.status);
-        let outage = Outage::extend(status.outages.get(&operation), operation);
+        let outage = Outage::extend(status.outages.get(&operation), operation, segment);
         status.outages.insert(operation, outage);
         status.failures.insert(operation, error);
     }
@@ -363,6 +384,19 @@ mod tests {
         let text = text.take();
         let values = text.lines().filter_map(|line| line.strip_prefix(&prefix));
         values.map(str::to_owned).collect()
+    }
+
+    #[test]
+    fn reads_of_other_segments_do_not_hide_one_that_fails() {
+        let metrics = TierMetrics::default();
+        let name = TopicPartition::new("t", 0);
+        let partition = metrics.partition(&name);
+        let is_failing = || !metrics.status(&name).unwrap().failures.is_empty();
+        partition.read_failed(Some(Offset(0)), &"no such object");
+        partition.read_succeeded(Some(Offset(100)));
+        assert!(is_failing());
+        partition.read_succeeded(Some(Offset(0)));
+        assert!(!is_failing());
     }
 
     #[test]

@@ -25,7 +25,7 @@ use tokio::sync::{Semaphore, mpsc, watch};
 use crate::locks::lock;
 use milena_storage::ReadPlan;
 use milena_storage::disk::Disk;
-use milena_telemetry::tier_metrics::{PartitionTierMetrics, TierMetrics, TierOperation};
+use milena_telemetry::tier_metrics::{PartitionTierMetrics, TierMetrics};
 use milena_telemetry::warnings::RateLimitedWarnings;
 use milena_wire::model::{Offset, TopicId, TopicPartition};
 use milena_wire::protocol::fetch::AbortedTransaction;
@@ -128,8 +128,14 @@ struct Shared {
 }
 
 impl Shared {
-    fn report_failure(&self, log: &TieredLog, metrics: &PartitionTierMetrics, error: &TierError) {
-        metrics.failed(TierOperation::Fetch, error);
+    fn report_failure(
+        &self,
+        log: &TieredLog,
+        segment: Option<Offset>,
+        metrics: &PartitionTierMetrics,
+        error: &TierError,
+    ) {
+        metrics.read_failed(segment, error);
         self.warnings.warn(format_args!(
             "cannot read {} from tiered storage: {error}",
             log.name

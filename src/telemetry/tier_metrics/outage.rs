@@ -5,6 +5,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::TierOperation;
+use milena_wire::model::Offset;
 use milena_wire::model::health::{Kind, Problem, Severity};
 
 /// Failures over a shorter time are left to the retries.
@@ -17,11 +18,17 @@ pub(super) struct Outage {
     operation: TierOperation,
     first: Instant,
     last: Instant,
+    /// The base offset of the segment whose read failed last, if a segment was read.
+    segment: Option<Offset>,
 }
 
 impl Outage {
     /// Returns the outage after another failure.
-    pub(super) fn extend(known: Option<&Outage>, operation: TierOperation) -> Outage {
+    pub(super) fn extend(
+        known: Option<&Outage>,
+        operation: TierOperation,
+        segment: Option<Offset>,
+    ) -> Outage {
         let last = Instant::now();
         let first = known
             .filter(|it| !it.is_abandoned())
@@ -30,7 +37,14 @@ impl Outage {
             operation,
             first,
             last,
+            segment,
         }
+    }
+
+    /// Whether a success with this segment ends the outage. Other segments may be readable although
+    /// one has lost its objects.
+    pub(super) fn ends_with(&self, segment: Option<Offset>) -> bool {
+        self.segment.is_none() || self.segment == segment || self.is_abandoned()
     }
 
     /// Whether the consumer or replica has stopped retrying, so that no success will end the outage.

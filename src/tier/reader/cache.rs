@@ -79,6 +79,14 @@ pub(super) struct Job {
 }
 
 impl Job {
+    /// Returns the base offset of the segment that the job reads, if it reads one.
+    pub(super) fn segment(&self) -> Option<Offset> {
+        match &self.task {
+            Task::Index(segment) | Task::Chunk(segment, _) => Some(segment.base_offset),
+            Task::Manifest | Task::Locate(..) => None,
+        }
+    }
+
     pub(super) fn chunk_length(&self) -> Option<u32> {
         match &self.task {
             Task::Chunk(_, chunk) => Some(chunk.length),

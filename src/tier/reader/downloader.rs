@@ -111,7 +111,7 @@ async fn run_job(shared: &Shared, tier: &Tier, files: &Arc<ChunkFiles>, job: Job
     let loaded = match result {
         Ok(loaded) => loaded,
         Err(error) => {
-            shared.report_failure(&job.log, &metrics, &error);
+            shared.report_failure(&job.log, job.segment(), &metrics, &error);
             if let Some(running) = lock(&shared.running).as_mut() {
                 running.cache.fail(&job, error, metrics);
             }
@@ -125,7 +125,7 @@ async fn run_job(shared: &Shared, tier: &Tier, files: &Arc<ChunkFiles>, job: Job
         );
     }
     if is_download || has_stalled {
-        metrics.succeeded(TierOperation::Fetch);
+        metrics.read_succeeded(job.segment());
     }
     let evicted = lock(&shared.running)
         .as_mut()

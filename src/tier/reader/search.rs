@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use crate::locks::lock;
 use milena_storage::TimestampedOffset;
-use milena_telemetry::tier_metrics::{PartitionTierMetrics, TierCount, TierOperation};
+use milena_telemetry::tier_metrics::{PartitionTierMetrics, TierCount};
 use milena_wire::model::{Offset, Timestamp};
 use milena_wire::record::{RecordFault, Scratch, batches, records};
 
@@ -38,7 +38,7 @@ impl TierReader {
         let offsets = log_start_offset..log.local_start_offset;
         search(&tier, log, &manifest, offsets, target, &metrics)
             .await
-            .inspect_err(|error| shared.report_failure(log, &metrics, error))
+            .inspect_err(|error| shared.report_failure(log, None, &metrics, error))
     }
 }
 
@@ -65,7 +65,7 @@ async fn search(
             metrics.add(TierCount::FetchRequests, 1);
             let bytes = partition.read_chunk(&segment, chunk).await?;
             metrics.add(TierCount::FetchBytes, chunk.length.into());
-            metrics.succeeded(TierOperation::Fetch);
+            metrics.read_succeeded(Some(segment.base_offset));
             let from = offsets.start;
             let scan = move || find_in_batches(&bytes, from, target);
             let found = tier.blocking().run(scan).await?;

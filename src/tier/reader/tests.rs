@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep, timeout};
 use milena_storage::disk::{MemoryDisk, OpenMode};
 use milena_storage::leader_epochs::LeaderEpochs;
 use milena_storage::transaction_index::AbortedTransaction as IndexEntry;
-use milena_telemetry::tier_metrics::TierCount;
+use milena_telemetry::tier_metrics::{TierCount, TierOperation};
 use milena_wire::model::{LeaderEpoch, ProducerId, Timestamp, Uuid};
 use milena_wire::record::{BatchBuilder, batches};
 
