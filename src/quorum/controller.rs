@@ -4,6 +4,7 @@
 //! a local caller gets its reply only after this node has published the change, or after
 //! `PUBLICATION_DEADLINE`.
 
+mod background_plans;
 mod delayed_elections;
 mod limits;
 mod liveness;
@@ -90,6 +91,12 @@ pub struct Space {
     pub is_short: Arc<AtomicBool>,
     /// Checks the free space again.
     pub quorum: Recipient<CheckFreeSpace>,
+}
+
+impl Space {
+    pub fn new(is_short: Arc<AtomicBool>, quorum: Recipient<CheckFreeSpace>) -> Space {
+        Space { is_short, quorum }
+    }
 }
 
 /// Drives the controller state machine and replies to its callers.
@@ -296,6 +303,9 @@ impl ControllerActor {
                     }));
                 }
                 self.awaiting_space.push((request, caller));
+            }
+            (_, request @ (Request::Operate { .. } | Request::AdvanceOperations { .. })) => {
+                self.plan_operation(request, caller, ctx);
             }
             (_, request) if self.awaits_reports(&request) => {
                 self.plan_when_reported(request, caller, ctx);

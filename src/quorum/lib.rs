@@ -12,3 +12,4 @@ pub mod messages;
 pub mod metadata;
 pub mod node_request;
 pub mod raft;
+pub mod timeouts;

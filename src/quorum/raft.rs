@@ -9,6 +9,7 @@
 mod disk;
 mod elections;
 mod engine;
+mod leader_watch;
 mod log_store;
 mod member_changes;
 mod peer_messages;
@@ -51,6 +52,7 @@ use types::broker_id;
 pub use types::{QuorumTypes, Records};
 
 use crate::messages::{CheckFreeSpace, Propose, ProposeError, Subscriber};
+use crate::timeouts::{HEARTBEAT_INTERVAL, Timeouts};
 use milena_actors::runtime::cancellable::CancellableResponse;
 use milena_actors::runtime::disk_threads::DiskThreads;
 use milena_actors::runtime::panic_watch::PanicWatch;
@@ -75,11 +77,7 @@ pub struct QuorumConfig {
     /// Whether no voter knows of an existing cluster, so that a node without a log initializes one.
     /// Otherwise such a node has lost its log, and waits to replicate it from the other voters.
     pub is_new_cluster: bool,
-    /// The leader's heartbeat interval.
-    pub heartbeat: Duration,
-    /// A voter starts an election after this long without a leader. It is also the timeout of vote
-    /// requests, so it must exceed two flushes, or no election can succeed.
-    pub leader_timeout: Duration,
+    pub timeouts: Timeouts,
     /// The number of entries after which a snapshot is built.
     pub snapshot_entries: u64,
     /// The bytes of entries after which a snapshot is built
@@ -227,7 +225,8 @@ impl QuorumActor {
             bytes: parts.config.snapshot_bytes,
         };
         let own_id = voter_id(parts.config.node_id);
-        let state = Rc::new(State::new(own_id, snapshot.as_ref(), limits));
+        let timeouts = parts.config.timeouts.clone();
+        let state = Rc::new(State::new(own_id, snapshot.as_ref(), limits, timeouts));
         for subscriber in parts.subscribers {
             state.subscribe(subscriber);
         }
@@ -285,25 +284,32 @@ impl QuorumActor {
             return;
         };
         let (in_flight, written) = unfinished();
+        let silence_max = self.config.timeouts.majority_silence();
         self.written = Some(written);
-        let written = async move { raft.client_write(Records(records)).await }.into_actor(self);
-        ctx.spawn(written.map(move |result, actor, ctx| {
-            let answer = match result {
-                Ok(response) => Ok(response.log_id.index),
-                Err(RaftError::APIError(ClientWriteError::ForwardToLeader(to)))
-                    if to.reason == ForwardReason::NotLeader =>
-                {
-                    let leader = to.leader_id.map(broker_id);
-                    Err(ProposeError::NotLeader { leader })
-                }
-                // A leader that has lost contact with the majority also fails here, and may remain
-                // the leader.
-                Err(_) => Err(ProposeError::Undecided),
-            };
+        let written = write(raft, Records(records), silence_max).into_actor(self);
+        ctx.spawn(written.map(move |answer, actor, ctx| {
             actor.proposals.answer(waiting, &answer);
             drop(in_flight);
             actor.write_next(ctx);
         }));
+    }
+}
+
+/// Appends an entry, and returns its index once it is committed.
+async fn write(raft: Raft, records: Records, silence_max: Duration) -> Result<u64, ProposeError> {
+    if elections::has_lost_majority(&raft, silence_max) {
+        // This node may remain the leader.
+        return Err(ProposeError::Undecided);
+    }
+    match raft.client_write(records).await {
+        Ok(response) => Ok(response.log_id.index),
+        Err(RaftError::APIError(ClientWriteError::ForwardToLeader(to)))
+            if to.reason == ForwardReason::NotLeader =>
+        {
+            let leader = to.leader_id.map(broker_id);
+            Err(ProposeError::NotLeader { leader })
+        }
+        Err(_) => Err(ProposeError::Undecided),
     }
 }
 
@@ -428,7 +434,7 @@ impl Handler<CheckFreeSpace> for QuorumActor {
             .last_transfer
             .is_none_or(|at| at.elapsed() > TRANSFER_INTERVAL_MIN);
         let raft = self.raft.clone();
-        let deadline = self.config.leader_timeout;
+        let timeouts = self.config.timeouts.clone();
         let check = async move {
             let check = disk.run(|log| {
                 log.keep_space_back();
@@ -441,7 +447,7 @@ impl Handler<CheckFreeSpace> for QuorumActor {
             };
             let transfers = may_transfer && elections::leads(&raft);
             if transfers {
-                elections::transfer_leadership(&raft, deadline).await;
+                elections::transfer_leadership(&raft, &timeouts).await;
             }
             (elections::leads(&raft), transfers)
         };
@@ -462,16 +468,16 @@ impl Handler<Shutdown> for QuorumActor {
     fn handle(&mut self, _: Shutdown, _: &mut Context<Self>) -> Self::Result {
         self.stopping = true;
         let raft = self.raft.take();
-        let deadline = self.config.leader_timeout;
+        let timeouts = self.config.timeouts.clone();
         let written = self.written.take();
-        let heartbeat = self.config.heartbeat;
         let stopped = async move {
             if let Some(written) = written {
                 // Without a majority the entry never completes, and its outcome stays unknown.
-                let _ = tokio::time::timeout(heartbeat, written.wait()).await;
+                let deadline = timeouts.extend(HEARTBEAT_INTERVAL, 2);
+                let _ = tokio::time::timeout(deadline, written.wait()).await;
             }
             if let Some(raft) = raft {
-                elections::transfer_leadership(&raft, deadline).await;
+                elections::transfer_leadership(&raft, &timeouts).await;
                 // An error means that the engine panicked earlier, which its metrics reported.
                 let _ = raft.shutdown().await;
             }

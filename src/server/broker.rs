@@ -466,7 +466,7 @@ impl Running {
         parts.token_keys = jwks::begin(
             &config.sasl,
             &config.listeners.open,
-            &environment.disk,
+            environment,
             &world.outside,
             &self.shutdown,
         );

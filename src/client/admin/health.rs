@@ -18,7 +18,7 @@ use milena_wire::model::{BrokerId, ErrorCode};
 use milena_wire::release;
 
 /// The timeout for one broker's health check, which in turn waits for the other nodes.
-const HEALTH_TIMEOUT: Duration = Duration::from_secs(7);
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(15);
 /// The timeout for the staleness of a broker, which waits a second for the active controller.
 const STALENESS_TIMEOUT: Duration = Duration::from_secs(3);
 /// The timeout for the versions, for which a broker waits 1.5 seconds.

@@ -45,9 +45,9 @@ type Outcome = Result<Reply, ControllerUnavailable>;
 
 impl ControllerChannel {
     /// Sends a request to the local controller, and forwards it if another node is the leader.
-    /// Retries for up to [`LEADER_TIMEOUT`] while the outcome is `NotController`.
+    /// Retries for the time of an election while the outcome is `NotController`.
     pub(super) async fn send_request(self, request: Request) -> Outcome {
-        let deadline = Instant::now() + LEADER_TIMEOUT;
+        let deadline = Instant::now() + self.node.timeouts.extend(LEADER_TIMEOUT, 4);
         loop {
             if let Err(refusal) = self.node.check_feature_support(&request).await {
                 return Ok(Reply::UpdateFeatures(Err(refusal)));
@@ -76,7 +76,7 @@ impl ControllerChannel {
             self.wait_for_leader_change(leader).await;
             // Heartbeats are idempotent, and the new leader needs one immediately.
             if !matches!(request, Request::Heartbeat(_)) {
-                tokio::time::sleep(DEPOSED_LEADER_TIMEOUT).await;
+                tokio::time::sleep(self.node.timeouts.extend(DEPOSED_LEADER_TIMEOUT, 1)).await;
             }
         };
         let (index, reply) = tokio::select! {

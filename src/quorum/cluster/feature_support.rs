@@ -53,7 +53,7 @@ impl QuorumNode {
         else {
             return Ok(());
         };
-        let deadline = Instant::now() + REPORT_TIMEOUT;
+        let deadline = Instant::now() + self.timeouts.extend(REPORT_TIMEOUT, 3);
         loop {
             let status = self.quorum_status().await;
             let image = local.metadata.send(GetImage).await.unwrap_or_default();

@@ -31,9 +31,12 @@ use milena_wire::model::BrokerId;
 
 /// The lower bound of the heartbeat interval.
 const INTERVAL_MIN: Duration = Duration::from_millis(50);
+/// The upper bound, because the controller holds a heartbeat until the next one, and the request
+/// times out after five seconds.
+const INTERVAL_MAX: Duration = Duration::from_secs(3);
 /// The delay before retrying a failed heartbeat.
 const RETRY: Duration = Duration::from_millis(10);
-/// The timeout of a controlled shutdown.
+/// The timeout of a controlled shutdown in a fast cluster.
 const CONTROLLED_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long the broker then keeps redirecting clients to the new leaders (KIP-951). From a closed
 /// connection, librdkafka would learn of them only a second or two later.
@@ -66,7 +69,7 @@ impl SessionTimes {
         let registration = file.millis(key!("initial.broker.registration.timeout.ms"));
         SessionTimes {
             timeout,
-            interval: interval.min(timeout / 3).max(INTERVAL_MIN),
+            interval: interval.min(timeout / 3).clamp(INTERVAL_MIN, INTERVAL_MAX),
             registration,
         }
     }
@@ -322,7 +325,11 @@ impl HeartbeatSender {
                 sleep(RETRY).await;
             }
         };
-        if timeout(CONTROLLED_SHUTDOWN_TIMEOUT, fenced).await.is_err() {
+        let timeouts = &self.controller.node.timeouts;
+        if timeout(timeouts.extend(CONTROLLED_SHUTDOWN_TIMEOUT, 4), fenced)
+            .await
+            .is_err()
+        {
             log::warn!(
                 "controlled shutdown timed out because no controller responded; stopping without moving the leaderships"
             );

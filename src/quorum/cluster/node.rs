@@ -18,6 +18,7 @@ use super::rejections::Rejections;
 use crate::controller::ControllerActor;
 use crate::metadata::MetadataActor;
 use crate::raft::{QuorumActor, QuorumDescription, QuorumStatus};
+use crate::timeouts::Timeouts;
 use milena_actors::log_dir::stalled::StalledDirectories;
 use milena_config::{Address, QuorumNodes};
 use milena_net::Network;
@@ -94,6 +95,7 @@ pub struct QuorumNode {
     /// How long a starting node assumes that names may be stale:
     /// `initial.broker.registration.timeout.ms`.
     pub(super) stale_name_timeout: Duration,
+    pub timeouts: Timeouts,
     pub(super) connectors: Connectors,
     pub(super) observer_requests: ObserverRequests,
     state: Mutex<State>,
@@ -110,6 +112,7 @@ impl QuorumNode {
         id: BrokerId,
         nodes: QuorumNodes,
         stale_name_timeout: Duration,
+        timeouts: Timeouts,
         network: Arc<dyn Network>,
         random: Random,
     ) -> QuorumNode {
@@ -129,7 +132,8 @@ impl QuorumNode {
             voters: nodes.voters,
             servers: nodes.servers,
             stale_name_timeout,
-            connectors: Connectors::new(id, network, random),
+            connectors: Connectors::new(id, network, random, timeouts.clone()),
+            timeouts,
             observer_requests: ObserverRequests::default(),
             state: Mutex::new(State {
                 founders,

@@ -11,6 +11,7 @@ use std::time::Duration;
 use bytes::{BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
+use crate::timeouts::Timeouts;
 use milena_wire::codec::{CodecError, decode, encode};
 use milena_wire::model::{BrokerId, ClusterId, Uuid};
 
@@ -85,16 +86,25 @@ impl Purpose {
         }
     }
 
-    /// Returns the request timeout and the stall timeout.
-    pub(super) fn timeouts(self) -> (Duration, Duration) {
-        let (request, stall) = match self {
-            Purpose::Votes => (2_000, 500),
-            Purpose::LargeEntries => (60_000, 5_000),
-            Purpose::Changes => (30_000, 1_000),
-            Purpose::Fetches => (3_000, 5_000),
-            Purpose::Heartbeats => (5_000, 500),
+    /// Returns the current timeout of a request.
+    pub(super) fn request_timeout(self, timeouts: &Timeouts) -> Duration {
+        let seconds = match self {
+            Purpose::Votes => return timeouts.request(),
+            Purpose::LargeEntries => 60,
+            Purpose::Changes => 30,
+            Purpose::Fetches => 3,
+            Purpose::Heartbeats => 5,
         };
-        (Duration::from_millis(request), Duration::from_millis(stall))
+        timeouts.extend(Duration::from_secs(seconds), 4)
+    }
+
+    /// Returns how long a connection may stall within a message, or after a timeout. It is short
+    /// where the messages fit into the buffer of a socket.
+    pub(super) fn stall_timeout(self) -> Duration {
+        match self {
+            Purpose::Votes | Purpose::Heartbeats => Duration::from_millis(500),
+            Purpose::LargeEntries | Purpose::Changes | Purpose::Fetches => Duration::from_secs(5),
+        }
     }
 }
 

@@ -62,9 +62,14 @@ pub(super) fn decode_poll_response(mut bytes: Bytes) -> Option<(u64, Bytes)> {
 /// How long after its last poll an incarnation still counts as alive.
 const LIVENESS_WINDOW: Duration = Duration::from_millis(200);
 
-/// Another process is polling with the same node id.
+/// Another process has polled with the same node id.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct InUse;
+pub(super) enum Occupied {
+    /// It has polled again since the previous attempt of the rejected process.
+    ByLiveProcess,
+    /// It may have exited.
+    ByEarlierPolls,
+}
 
 #[derive(Default)]
 struct ObserverQueue {
@@ -72,6 +77,10 @@ struct ObserverQueue {
     incarnation_id: Uuid,
     waiting_polls: usize,
     last_poll: Option<Instant>,
+    /// The number of its polls so far.
+    polls: u64,
+    /// The incarnation that was rejected last, and `polls` at that time.
+    rejected: Option<(Uuid, u64)>,
     next_ticket: u64,
     /// The requests that no poller has taken yet, by ticket.
     waiting: BTreeMap<u64, Bytes>,
@@ -83,11 +92,16 @@ struct ObserverQueue {
 
 impl ObserverQueue {
     /// Registers a poll. A new incarnation fails all requests to the previous one.
-    fn enter(&mut self, incarnation_id: Uuid) -> Result<(), InUse> {
+    fn enter(&mut self, incarnation_id: Uuid) -> Result<(), Occupied> {
         if self.incarnation_id != incarnation_id {
             let is_recent = |ended: Instant| ended.elapsed() < LIVENESS_WINDOW;
             if self.waiting_polls > 0 || self.last_poll.is_some_and(is_recent) {
-                return Err(InUse);
+                return Err(match self.rejected.replace((incarnation_id, self.polls)) {
+                    Some((id, polls)) if id == incarnation_id && polls < self.polls => {
+                        Occupied::ByLiveProcess
+                    }
+                    _ => Occupied::ByEarlierPolls,
+                });
             }
             *self = ObserverQueue {
                 incarnation_id,
@@ -96,6 +110,7 @@ impl ObserverQueue {
             };
         }
         self.waiting_polls += 1;
+        self.polls += 1;
         Ok(())
     }
 
@@ -164,7 +179,7 @@ impl ObserverRequests {
         node: BrokerId,
         incarnation_id: Uuid,
         poll: ObserverPoll,
-    ) -> Result<Option<(u64, Bytes)>, InUse> {
+    ) -> Result<Option<(u64, Bytes)>, Occupied> {
         let notify = {
             let mut observer_requests = self.lock();
             let queue = observer_requests.entry(node).or_default();
@@ -275,7 +290,10 @@ mod tests {
             };
             observer_requests.poll(node, Uuid([2; 16]), poll).await
         };
-        assert_eq!(another().await, Err(InUse));
+        assert_eq!(another().await, Err(Occupied::ByEarlierPolls));
+        assert_eq!(another().await, Err(Occupied::ByEarlierPolls));
+        poll(None).await;
+        assert_eq!(another().await, Err(Occupied::ByLiveProcess));
         tokio::time::sleep(LIVENESS_WINDOW).await;
         assert_eq!(another().await, Ok(None));
     }

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 
-use super::connectors::CONNECT_TIMEOUT;
 use super::controller_messages::{Message, Outcome};
 use super::node::{Contact, Log, QuorumNode};
 use super::node_messages::{self, Introduction, Purpose, RequestKind, Sender};
@@ -29,9 +29,6 @@ use milena_wire::model::health::NodeVersions;
 use milena_wire::protocol::ProtocolError;
 use milena_wire::release;
 
-/// A voter that has not responded to its leader for this long does not count towards the majority,
-/// as in Kafka's quorum check.
-const SILENCE_MAX: Duration = Duration::from_secs(3);
 /// The maximum number of redirects while looking for the leader.
 const REDIRECTS_MAX: usize = 4;
 
@@ -57,11 +54,11 @@ pub(super) fn majority_silence(status: &QuorumDescription) -> Option<Duration> {
         .map(Duration::from_millis)
 }
 
-fn has_majority(status: &QuorumDescription) -> bool {
-    majority_silence(status).is_some_and(|silence| silence < SILENCE_MAX)
-}
-
 impl QuorumNode {
+    fn has_majority(&self, status: &QuorumDescription) -> bool {
+        majority_silence(status).is_some_and(|silence| silence < self.timeouts.majority_silence())
+    }
+
     /// Exchanges introductions with the node at an address, and learns the addresses that it knows.
     pub(super) async fn introduce_to(&self, contact: &Contact) -> Result<Introduction, PeerError> {
         let response = self
@@ -130,7 +127,7 @@ impl QuorumNode {
                 None => status.leader = None,
             }
         }
-        if !has_majority(&status) {
+        if !self.has_majority(&status) {
             status.leader = None;
         }
         status
@@ -188,7 +185,7 @@ impl QuorumNode {
     /// Whether this node is the leader of a quorum whose majority has stopped responding.
     pub(super) async fn leads_without_majority(&self) -> bool {
         let status = self.quorum_status().await;
-        status.leader == Some(self.id) && !has_majority(&status)
+        status.leader == Some(self.id) && !self.has_majority(&status)
     }
 
     /// Whether no metadata can be committed without this node: it is one of at most two voters.
@@ -271,7 +268,7 @@ impl QuorumNode {
             return false;
         };
         let connecting = self.connectors.network.connect(&address.host, address.port);
-        let connected = tokio::time::timeout(CONNECT_TIMEOUT, connecting).await;
+        let connected = tokio::time::timeout(self.timeouts.request(), connecting).await;
         matches!(connected, Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused)
     }
 
@@ -330,7 +327,8 @@ impl QuorumNode {
                 Ok(vec![head, bytes])
             }),
         };
-        let (timeout, _) = purpose.timeouts();
+        let timeout = purpose.request_timeout(&self.timeouts);
+        let sent_at = Instant::now();
         let response =
             connector
                 .send_encoded(request, timeout)
@@ -339,6 +337,12 @@ impl QuorumNode {
                     CallError::OutcomeUnknown(_) => PeerError::Unknown(error.to_string()),
                     _ => PeerError::NotSent(error.to_string()),
                 })?;
+        if purpose == Purpose::Votes {
+            self.timeouts.record_response(sent_at.elapsed());
+        }
+        if to.is_none() {
+            self.connectors.expire_bootstrap(address, purpose);
+        }
         let response = node_request::read_node_response(response.body);
         if let (Some(node), Err(refused)) = (to, &response)
             && rejections::is_wrong_node(refused)

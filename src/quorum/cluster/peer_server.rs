@@ -12,7 +12,7 @@ use tokio::sync::oneshot;
 use super::controller_messages::{Message, Outcome};
 use super::node::{Contact, LocalActors, Log, QuorumNode};
 use super::node_messages::{self, Introduction, RequestKind, Sender};
-use super::observer_requests::{InUse, ObserverPoll, encode_poll_response};
+use super::observer_requests::{ObserverPoll, Occupied, encode_poll_response};
 use super::rejections::{PeerError, WRONG_NODE};
 use crate::client::QuorumClient;
 use crate::controller::RemoteControllerRequest;
@@ -118,6 +118,12 @@ impl QuorumNode {
         })
     }
 
+    /// A second process with a node's id sends no Raft requests, and its announcements are rejected.
+    fn note_sender(&self, sender: &Sender, request_kind: RequestKind) {
+        let is_current = request_kind == RequestKind::Raft;
+        self.connectors.note_sender(sender, is_current);
+    }
+
     async fn introduce(&self, sender: &Sender) -> Introduction {
         let status = self.quorum_status().await;
         let has_begun = match &self.state().log {
@@ -150,6 +156,7 @@ impl QuorumNode {
         if let Some(reason) = self.withdrawal() {
             return Err(unavailable(reason));
         }
+        self.note_sender(&sender, request_kind);
         if request_kind == RequestKind::Introduce {
             return encode(&self.introduce(&sender).await).map_err(unavailable);
         }
@@ -185,7 +192,12 @@ impl QuorumNode {
                     .observer_requests
                     .poll(sender.node, sender.incarnation_id, poll)
                     .await
-                    .map_err(|InUse| in_use(sender.node))?;
+                    .map_err(|occupied| match occupied {
+                        Occupied::ByLiveProcess => in_use(sender.node),
+                        Occupied::ByEarlierPolls => {
+                            unavailable("the polls of this node's previous process have not ended")
+                        }
+                    })?;
                 Ok(encode_poll_response(request))
             }
             RequestKind::Introduce
@@ -219,6 +231,7 @@ impl QuorumNode {
         if matches!(change, ChangeMember::Announce { .. }) {
             self.validate_address(sender).await?;
             self.validate_role(sender).await?;
+            self.connectors.note_sender(sender, true);
             self.state().feature_reports.discard_stale(sender);
         }
         let outcome = local_actors
@@ -246,14 +259,12 @@ fn own_log_end(status: &QuorumDescription, id: BrokerId) -> u64 {
 pub struct SharedNode(pub Arc<QuorumNode>);
 
 impl Peers for SharedNode {
-    fn send_request(&self, peer: u64, address: &str, request: Vec<u8>) -> PeerResponseFuture {
+    fn send_request(&self, peer: u64, address: &str, request: Bytes) -> PeerResponseFuture {
         let node = Arc::clone(&self.0);
         let to = BrokerId(i32::try_from(peer).unwrap_or(BrokerId::NONE.0));
         node.learn_from_others(to, address);
         Box::pin(async move {
-            let answer = node
-                .send_request(to, RequestKind::Raft, request.into())
-                .await;
+            let answer = node.send_request(to, RequestKind::Raft, request).await;
             let unreachable = |error: PeerError| PeerUnreachable {
                 peer,
                 reason: error.to_string(),

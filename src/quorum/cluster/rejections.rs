@@ -60,6 +60,7 @@ struct Rejection {
     since: Instant,
     /// When it was last repeated.
     last_seen: Instant,
+    is_logged: bool,
     /// Whether a stale name cannot explain it.
     is_definite: bool,
 }
@@ -112,13 +113,16 @@ impl Rejections {
             ErrorCode::InvalidRequest => return Err(PeerError::Unsupported(reason)),
             _ => return Err(PeerError::NotSent(reason)),
         };
-        if since.is_none() {
+        // A last request of this node's previous process can cause one rejection of its id.
+        let is_due = since.is_some() || refused.code != ErrorCode::DuplicateBrokerRegistration;
+        if is_due && !known.is_some_and(|known| since.is_some() && known.is_logged) {
             log::warn!("{address} refuses this node: {}", refused.reason);
         }
         let rejection = Rejection {
             refused,
             since: since.unwrap_or_else(Instant::now),
             last_seen: Instant::now(),
+            is_logged: is_due,
             is_definite: matches!(error, PeerError::Refused(_)),
         };
         self.current.insert(key, rejection);

@@ -9,6 +9,7 @@ use tokio::sync::oneshot;
 
 use super::{ControllerActor, RemoteControllerRequest};
 use crate::raft::{ChangeMember, MemberError};
+use milena_actors::runtime::disk_threads::ThreadSource;
 use milena_metadata::controller::{ADVANCE_INTERVAL, Controller, Reply, Request};
 use milena_metadata::waiting_moves::{Wait, waiting_moves};
 use milena_telemetry::metrics::Metrics;
@@ -20,6 +21,10 @@ pub(super) struct Operations {
     /// The local quorum actor.
     members: Recipient<ChangeMember>,
     metrics: Metrics,
+    /// Starts the thread of each large plan.
+    pub(super) threads: ThreadSource,
+    /// The number of those plans in progress.
+    pub(super) plans: usize,
     is_advancing: bool,
     /// The id and state of the rebalance at the previous step.
     seen: Option<(u64, ClusterRebalanceState)>,
@@ -31,10 +36,13 @@ impl ControllerActor {
         mut self,
         members: Recipient<ChangeMember>,
         metrics: &Metrics,
+        threads: ThreadSource,
     ) -> ControllerActor {
         self.operations = Some(Operations {
             members,
             metrics: metrics.clone(),
+            threads,
+            plans: 0,
             is_advancing: false,
             seen: None,
         });

@@ -1,37 +1,34 @@
 //! The timers for elections and leader heartbeats, and leadership transfer.
 //!
-//! openraft implements the rules: a voter with a live leader rejects vote requests, and a candidate
-//! runs a pre-vote first, so that a returning voter does not disrupt the leader. This module only
-//! supplies the timing, because openraft's own tick would wake every node 25 times per second.
-//! Votes are flushed before they are granted, so the election timeout grows with the measured flush
-//! time; otherwise slow disks would never elect a leader.
+//! A candidate runs a pre-vote first, so that a returning voter does not disrupt the leader. This
+//! module supplies the timing, because openraft's timeouts are fixed, and its tick would wake every
+//! node 25 times per second.
 
 use std::cmp::Reverse;
 use std::rc::Rc;
 use std::time::Duration;
 
 use openraft::async_runtime::{AsyncRuntime, WatchReceiver};
-use openraft::{Config, ServerState};
-use tokio::time::{Instant, timeout};
+use openraft::raft::TransferLeaderRequest;
+use openraft::{Config, Instant as _, ServerState};
+use tokio::time::{Instant, timeout, timeout_at};
 
-use super::QuorumConfig;
 use super::runtime::Runtime;
 use super::safeguards::CatchUp;
 use super::state::State;
 use super::state_machine::Raft;
-use super::types::{Metrics, ServerMetrics};
+use super::types::{Metrics, ServerMetrics, Vote};
+use crate::timeouts::{HEARTBEAT_INTERVAL, Timeouts};
 
-/// The maximum random jitter of the election timer, which keeps voters from starting elections at
-/// the same time.
-const JITTER_MS: u64 = 120;
-/// The election timeout, excluding disk latency.
-const ELECTION_TIMEOUT: Duration = Duration::from_millis(100);
-/// The election timeout grows by this multiple of the local vote's flush time, because other voters
-/// flush later and may be slower.
-const VOTES_PER_ELECTION: u32 = 4;
+/// A timer that fires this late shows that the process was stalled.
+const STALL_MIN: Duration = Duration::from_millis(100);
+/// The timeout of a leadership transfer in a fast cluster.
+const TRANSFER_TIMEOUT: Duration = Duration::from_millis(700);
 /// How long a former leader keeps rejecting in-flight requests after a transfer. If it closed the
 /// connections instead, their outcome would be unknown to the callers.
 const REDIRECT_TIME: Duration = Duration::from_millis(50);
+/// An id that no node has.
+const NO_NODE: u64 = u64::MAX;
 
 /// This node's timer duty in its current Raft state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,42 +37,20 @@ enum Duty {
     None,
     /// Send heartbeats as the leader.
     SendHeartbeats,
-    /// Start an election after this delay, unless the leader makes contact.
-    Campaign(Duration),
+    /// Start an election unless the leader makes contact. This is the node's current vote.
+    Campaign(Vote),
 }
 
 /// Spawns the task that sends heartbeats while this node leads other nodes, and starts an election
 /// when it is one of several voters and the leader times out. A node that is still copying the log
 /// starts no election. The task ends with the engine.
-pub(super) fn spawn_timers(
-    raft: Raft,
-    state: Rc<State>,
-    catch_up: Rc<CatchUp>,
-    config: &QuorumConfig,
-) {
-    let heartbeat = config.heartbeat;
-    let leader_timeout = config.leader_timeout;
-    let spread = Config {
-        election_timeout_min: 1,
-        election_timeout_max: JITTER_MS,
-        ..Config::default()
-    };
+pub(super) fn spawn_timers(raft: Raft, state: Rc<State>, catch_up: Rc<CatchUp>) {
     Runtime::spawn(async move {
         let mut server = raft.server_metrics();
-        let draw = || Duration::from_millis(spread.new_rand_election_timeout::<Runtime>());
-        let mut jitter = draw();
-        let mut last_campaign = None;
+        let heartbeat = state.timeouts.settings().heartbeat();
+        let mut timer = ElectionTimer::new(&state);
         loop {
-            let election = ELECTION_TIMEOUT + state.vote_took() * VOTES_PER_ELECTION;
-            let election = election.min(leader_timeout) + jitter;
-            let last_contact = state.last_leader_contact();
-            let deadline = last_contact
-                .map(|last_contact| last_contact + leader_timeout)
-                .max(last_campaign);
-            let silence = deadline.map_or(jitter, |deadline| {
-                (deadline + jitter).saturating_duration_since(Instant::now())
-            });
-            let duty = duty(&server.borrow_and_update(), election, silence);
+            let duty = duty(&server.borrow_and_update());
             let is_running = match duty {
                 Duty::None => server.changed().await.is_ok(),
                 Duty::SendHeartbeats => {
@@ -83,15 +58,14 @@ pub(super) fn spawn_timers(
                     let changed = timeout(heartbeat, server.changed()).await;
                     heartbeat_sent && changed.unwrap_or(Ok(())).is_ok()
                 }
-                Duty::Campaign(after) => match timeout(after, server.changed()).await {
-                    Ok(changed) => changed.is_ok(),
-                    Err(_) if state.last_leader_contact() != last_contact => true,
-                    Err(_) => {
-                        jitter = draw();
-                        last_campaign = Some(Instant::now());
-                        catch_up.is_pending() || raft.trigger().elect(true).await.is_ok()
+                Duty::Campaign(vote) => {
+                    let wake_at = timer.next_check();
+                    match timeout_at(wake_at, server.changed()).await {
+                        Ok(changed) => changed.is_ok(),
+                        Err(_) if !timer.fires(wake_at, vote) || catch_up.is_pending() => true,
+                        Err(_) => campaign(&raft, vote).await,
                     }
-                },
+                }
             };
             if !is_running {
                 return;
@@ -100,9 +74,7 @@ pub(super) fn spawn_timers(
     });
 }
 
-/// Returns this node's duty. `election` is the timeout of an election in progress, and `silence`
-/// the time left until the leader times out.
-fn duty(now: &ServerMetrics, election: Duration, silence: Duration) -> Duty {
+fn duty(now: &ServerMetrics) -> Duty {
     let members = now.membership_config.membership();
     if now.state == ServerState::Leader {
         let leads_others = members.nodes().count() > 1;
@@ -116,13 +88,103 @@ fn duty(now: &ServerMetrics, election: Duration, silence: Duration) -> Duty {
     if !is_voter || members.voter_ids().count() < 2 {
         return Duty::None;
     }
-    // This node has voted, for itself or another, and the winner is not known yet.
-    let election_in_progress = !now.vote.committed && now.vote.leader_id.term > 0;
-    Duty::Campaign(if election_in_progress {
-        election
-    } else {
-        silence
-    })
+    Duty::Campaign(now.vote)
+}
+
+/// Decides when a voter starts an election.
+struct ElectionTimer<'a> {
+    state: &'a State,
+    /// The last attempt, or the end of the pause after a stall.
+    not_before: Instant,
+    jitter: Duration,
+    /// Whether the election that is due was postponed after a stall.
+    is_postponed: bool,
+    /// The last term whose election had no winner.
+    failed_term: u64,
+}
+
+impl ElectionTimer<'_> {
+    fn new(state: &State) -> ElectionTimer<'_> {
+        ElectionTimer {
+            state,
+            not_before: Instant::now(),
+            jitter: draw_jitter(state),
+            is_postponed: false,
+            failed_term: 0,
+        }
+    }
+
+    fn deadline(&self) -> Instant {
+        let watch = &self.state.leader_watch;
+        let deadlines = [watch.leader_deadline(), watch.election_deadline()];
+        let latest = deadlines.into_iter().flatten();
+        latest.fold(self.not_before, Instant::max) + self.jitter
+    }
+
+    /// Returns when to check again. A distant deadline can move closer meanwhile.
+    fn next_check(&self) -> Instant {
+        let interval = self.state.timeouts.settings().leader + self.jitter;
+        self.deadline().min(Instant::now() + interval)
+    }
+
+    /// Whether to start an election, at the check that was planned for `planned`.
+    fn fires(&mut self, planned: Instant, vote: Vote) -> bool {
+        let now = Instant::now();
+        if now < self.deadline() {
+            self.is_postponed = false;
+            return false;
+        }
+        // After a stall, the leader's requests may be waiting unread, or it may have stalled too.
+        self.is_postponed = !self.is_postponed && now - planned >= STALL_MIN;
+        if self.is_postponed {
+            self.not_before = now + HEARTBEAT_INTERVAL;
+            return false;
+        }
+        let has_voted = self.state.leader_watch.election_deadline().is_some();
+        if has_voted && !vote.committed && vote.leader_id.term > self.failed_term {
+            self.failed_term = vote.leader_id.term;
+            self.state.timeouts.back_off();
+        }
+        self.not_before = now;
+        self.jitter = draw_jitter(self.state);
+        true
+    }
+}
+
+fn draw_jitter(state: &State) -> Duration {
+    let jitter_max = state.timeouts.settings().jitter.as_millis();
+    let spread = Config {
+        election_timeout_min: 1,
+        election_timeout_max: u64::try_from(jitter_max).unwrap_or(u64::MAX),
+        ..Config::default()
+    };
+    Duration::from_millis(spread.new_rand_election_timeout::<Runtime>())
+}
+
+/// Starts a pre-vote. Returns false if the engine has stopped.
+async fn campaign(raft: &Raft, vote: Vote) -> bool {
+    // The engine starts none while its lease for the leader lasts. A transfer ends that lease.
+    let end_lease = TransferLeaderRequest::new(vote, NO_NODE, None);
+    raft.handle_transfer_leader(end_lease).await.is_ok() && raft.trigger().elect(true).await.is_ok()
+}
+
+/// Returns how long ago a majority of the voters last confirmed this node, if it is the leader.
+pub(super) fn majority_silence(raft: &Raft) -> Option<Duration> {
+    let metrics = raft.metrics();
+    let now = metrics.borrow_watched();
+    if now.state != ServerState::Leader {
+        return None;
+    }
+    if now.membership_config.voter_ids().eq([now.id]) {
+        return Some(Duration::ZERO);
+    }
+    Some(now.last_quorum_acked?.into_inner().elapsed())
+}
+
+/// Whether this node is a leader whose majority has been silent for longer than `limit`. An entry
+/// that it appended might be committed much later, or never.
+pub(super) fn has_lost_majority(raft: &Raft, limit: Duration) -> bool {
+    majority_silence(raft).is_some_and(|silence| silence > limit)
 }
 
 pub(super) fn leads(raft: &Raft) -> bool {
@@ -130,8 +192,9 @@ pub(super) fn leads(raft: &Raft) -> bool {
 }
 
 /// If this node leads, transfers leadership to the most up-to-date voter and waits for the
-/// transfer, at most for `deadline`.
-pub(super) async fn transfer_leadership(raft: &Raft, deadline: Duration) {
+/// transfer, with a timeout.
+pub(super) async fn transfer_leadership(raft: &Raft, timeouts: &Timeouts) {
+    let deadline = timeouts.extend(TRANSFER_TIMEOUT, 4);
     let mut metrics = raft.metrics();
     let handed_over = async {
         let successor = loop {

@@ -6,7 +6,6 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
 use openraft::{BasicNode, Config, Instant, ServerState, SnapshotPolicy};
@@ -27,6 +26,9 @@ use milena_wire::CollectTree as _;
 use milena_wire::model::BrokerId;
 
 const ENGINE_PANICKED: &str = "the Raft engine panicked";
+/// The engine's own timeouts and its leader lease are fixed when it starts. They are set far above
+/// those of [`crate::timeouts`], which this crate enforces instead.
+const ENGINE_TIMEOUT_MS: u64 = 60_000;
 
 /// Starts the engine, with random numbers derived from `seed`.
 pub(super) async fn start(
@@ -48,12 +50,7 @@ pub(super) async fn start(
             .await
             .map_err(|error| error.to_string())?;
         let log_store = LogStore::new(disk.clone(), Rc::clone(&state));
-        let network = Network {
-            peers,
-            emptied: Rc::default(),
-            vote_requests: Rc::default(),
-            superseded: Rc::clone(&state.superseded),
-        };
+        let network = Network::new(peers, &state);
         let vote_requests = Rc::clone(&network.vote_requests);
         let raft = Raft::new(
             voter_id(config.node_id),
@@ -65,12 +62,7 @@ pub(super) async fn start(
         .await
         .map_err(|error| error.to_string())?;
         let has_log = initialize_or_elect(&raft, &config, &catch_up).await?;
-        elections::spawn_timers(
-            raft.clone(),
-            Rc::clone(&state),
-            Rc::clone(&catch_up),
-            &config,
-        );
+        elections::spawn_timers(raft.clone(), Rc::clone(&state), Rc::clone(&catch_up));
         for id in config.voters.keys() {
             state.mark_for_promotion(voter_id(*id));
         }
@@ -84,17 +76,14 @@ pub(super) async fn start(
 }
 
 fn engine_config(config: &QuorumConfig) -> Config {
-    let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-    let leader_timeout = ms(config.leader_timeout);
     Config {
         cluster_name: "metadata".to_owned(),
-        heartbeat_interval: ms(config.heartbeat),
-        // `elections` triggers heartbeats and elections. Here, the timeout only bounds vote
-        // requests and sets how long a voter with a live leader rejects other candidates.
+        // `elections` triggers heartbeats and elections.
         enable_tick: false,
         enable_elect: false,
-        election_timeout_min: leader_timeout.saturating_sub(1),
-        election_timeout_max: leader_timeout,
+        heartbeat_interval: ENGINE_TIMEOUT_MS,
+        election_timeout_min: ENGINE_TIMEOUT_MS + 1,
+        election_timeout_max: ENGINE_TIMEOUT_MS + 2,
         // `State` counts entries and bytes, and triggers snapshots.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: config.kept_entries,

@@ -128,8 +128,11 @@ impl LogStore {
         }
         let written = self.disk.begin(move |log| Ok(log.append(first, &encoded)?));
         let cache = Rc::clone(&self.cache);
+        let timeouts = self.state.timeouts.clone();
+        let began = Instant::now();
         Ok(async move {
             written.await?;
+            timeouts.record_write(began.elapsed());
             cache.borrow_mut().evict(end);
             Ok(())
         })
@@ -226,9 +229,7 @@ impl RaftLogStorage<QuorumTypes> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
-        let began = Instant::now();
-        self.save(*vote).await?;
-        self.state.set_vote_took(began.elapsed());
+        self.state.leader_watch.flush_vote(self.save(*vote)).await?;
         self.state.set_vote(*vote);
         Ok(())
     }

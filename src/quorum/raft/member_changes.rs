@@ -26,8 +26,6 @@ use milena_wire::model::BrokerId;
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(20);
 /// How often its progress is checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// How long the remaining voters may take to respond, or to take over the leadership.
-const VOTER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A request to change the quorum's membership.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Message)]
@@ -179,7 +177,7 @@ impl MembershipChanger {
             self.commit(ChangeMembers::AddNodes(nodes)).await?;
         }
         self.state.mark_for_promotion(id);
-        let deadline = Instant::now() + CATCH_UP_TIMEOUT;
+        let deadline = Instant::now() + self.state.timeouts.extend(CATCH_UP_TIMEOUT, 3);
         while !self.is_voter(id) {
             if Instant::now() >= deadline {
                 self.state.unmark_for_promotion(id);
@@ -217,10 +215,10 @@ impl MembershipChanger {
                 .membership()
                 .voter_ids()
                 .filter(|voter| *voter != id)
-                .partition(|id| *id == now.id || reconciler::is_reachable(now, *id));
+                .partition(|id| *id == now.id || reconciler::is_reachable(now, &self.state, *id));
             reachable.len() > unreachable.len()
         };
-        let waiting = self.raft.wait(Some(VOTER_TIMEOUT));
+        let waiting = self.raft.wait(Some(self.state.timeouts.voter_silence()));
         if waiting
             .metrics(majority_is_reachable, "enough run")
             .await
@@ -271,9 +269,9 @@ impl MembershipChanger {
                 .membership()
                 .voter_ids()
                 .filter(|voter| *voter != now.id)
-                .all(|other| reconciler::is_reachable(now, other))
+                .all(|other| reconciler::is_reachable(now, &self.state, other))
         };
-        let waiting = self.raft.wait(Some(VOTER_TIMEOUT));
+        let waiting = self.raft.wait(Some(self.state.timeouts.voter_silence()));
         if waiting
             .metrics(both_are_reachable, "both run")
             .await
@@ -293,10 +291,10 @@ impl MembershipChanger {
 
     /// Transfers the leadership, and returns the error that redirects the caller to the new leader.
     async fn transfer_leadership(&self) -> MemberError {
-        elections::transfer_leadership(&self.raft, VOTER_TIMEOUT).await;
+        elections::transfer_leadership(&self.raft, &self.state.timeouts).await;
         let own_id = self.raft.node_id();
         let others_lead = |now: &Metrics| now.current_leader.is_some_and(|id| id != *own_id);
-        let waiting = self.raft.wait(Some(VOTER_TIMEOUT));
+        let waiting = self.raft.wait(Some(self.state.timeouts.request()));
         let next = waiting.metrics(others_lead, "another voter leads").await;
         let leader = next.ok().and_then(|now| now.current_leader);
         MemberError::NotLeader {
@@ -314,6 +312,9 @@ impl MembershipChanger {
         change: ChangeMembers<u64, BasicNode>,
         retain: bool,
     ) -> Result<(), MemberError> {
+        if elections::has_lost_majority(&self.raft, self.state.timeouts.voter_silence()) {
+            return Err(MemberError::NotLeader { leader: None });
+        }
         match self.raft.change_membership(change, retain).await {
             Ok(_) => Ok(()),
             Err(RaftError::APIError(ClientWriteError::ForwardToLeader(to))) => {

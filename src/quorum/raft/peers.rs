@@ -7,9 +7,10 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::Pin;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::time::Duration;
 
+use bytes::Bytes;
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::RPCOption;
 use openraft::raft::{
@@ -25,11 +26,13 @@ use super::peer_messages::{
     Voted,
 };
 use super::recovery::SUPERSEDED;
+use super::state::State;
 use super::stored::{SnapshotHead, StoredEntry, StoredLogId};
 use super::types::{LogId, QuorumTypes, Snapshot, Vote};
+use crate::timeouts::Timeouts;
+use milena_wire::codec::CodecError;
 
-/// The timeout of AppendEntries, which includes the peer's flush. Heartbeats do not wait for a
-/// flush.
+/// The timeout of AppendEntries with entries, which includes their transfer and the peer's flush.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout of a snapshot part. The peer installs the snapshot before it responds to the last
 /// one.
@@ -52,7 +55,7 @@ pub type PeerResponseFuture = Pin<Box<dyn Future<Output = Result<Vec<u8>, PeerUn
 pub trait Peers: std::fmt::Debug {
     /// Sends a request to `peer` at `address`, whose quorum actor receives it as
     /// [`super::HandlePeerRequest`]. The caller drops the future on timeout.
-    fn send_request(&self, peer: u64, address: &str, request: Vec<u8>) -> PeerResponseFuture;
+    fn send_request(&self, peer: u64, address: &str, request: Bytes) -> PeerResponseFuture;
 
     /// Whether this transport can reach other nodes at all.
     fn reaches_others(&self) -> bool {
@@ -65,7 +68,7 @@ pub trait Peers: std::fmt::Debug {
 pub struct NoPeers;
 
 impl Peers for NoPeers {
-    fn send_request(&self, peer: u64, _address: &str, _request: Vec<u8>) -> PeerResponseFuture {
+    fn send_request(&self, peer: u64, _address: &str, _request: Bytes) -> PeerResponseFuture {
         Box::pin(async move {
             let reason = "this node has no transport to other voters".to_owned();
             Err(PeerUnreachable { peer, reason })
@@ -80,6 +83,12 @@ impl Peers for NoPeers {
 /// The peers whose last response reported an empty log.
 pub(super) type Emptied = Rc<RefCell<BTreeMap<u64, Incarnation>>>;
 
+/// Identifies an AppendEntries request: the leader, and its previous, last and committed entries.
+type AppendKey = (Vote, [Option<LogId>; 3]);
+
+/// The encoded AppendEntries requests that are in flight.
+type AppendsInFlight = Rc<RefCell<Vec<(AppendKey, Weak<Bytes>)>>>;
+
 /// The connection factory for openraft.
 #[derive(Debug, Clone)]
 pub(super) struct Network {
@@ -88,10 +97,48 @@ pub(super) struct Network {
     /// The number of vote requests that this node has received.
     pub(super) vote_requests: Rc<Cell<u64>>,
     /// Notified when a peer rejects this node's log as one from before a recovery.
-    pub(super) superseded: Rc<Notify>,
+    superseded: Rc<Notify>,
+    timeouts: Timeouts,
+    appends: AppendsInFlight,
 }
 
 impl Network {
+    pub(super) fn new(peers: Rc<dyn Peers>, state: &State) -> Network {
+        Network {
+            peers,
+            emptied: Rc::default(),
+            vote_requests: Rc::default(),
+            superseded: Rc::clone(&state.superseded),
+            timeouts: state.timeouts.clone(),
+            appends: Rc::default(),
+        }
+    }
+
+    /// Encodes a request. Nodes that keep up all get the same one, and share its bytes.
+    fn encode_append(
+        &self,
+        rpc: &AppendEntriesRequest<QuorumTypes>,
+    ) -> Result<Rc<Bytes>, CodecError> {
+        let last = rpc.entries.last().map(|entry| entry.log_id);
+        let key = (rpc.vote, [rpc.prev_log_id, last, rpc.leader_commit]);
+        let mut appends = self.appends.borrow_mut();
+        appends.retain(|(_, bytes)| bytes.strong_count() > 0);
+        let equal = appends.iter().find(|(known, _)| *known == key);
+        if let Some(bytes) = equal.and_then(|(_, bytes)| bytes.upgrade()) {
+            return Ok(bytes);
+        }
+        let entries = rpc.entries.iter().map(StoredEntry::of);
+        let request = PeerRequest::Append(Append {
+            leader: rpc.vote.into(),
+            previous: rpc.prev_log_id.map(StoredLogId::from),
+            entries: entries.collect::<Result<_, _>>()?,
+            committed: rpc.leader_commit.map(StoredLogId::from),
+        });
+        let bytes = Rc::new(Bytes::from(request.write()?));
+        appends.push((key, Rc::downgrade(&bytes)));
+        Ok(bytes)
+    }
+
     pub(super) fn connect(&self, peer: u64, node: &BasicNode) -> Connection {
         Connection {
             network: self.clone(),
@@ -127,14 +174,26 @@ impl Connection {
         }
     }
 
+    /// Sends a request that has no entries.
     pub(super) async fn send_request(
         &self,
         request: &PeerRequest,
-        deadline: Duration,
     ) -> Result<PeerResponse, PeerUnreachable> {
         let bytes = request
             .write()
             .map_err(|error| self.unreachable(&error.to_string()))?;
+        let deadline = match request {
+            PeerRequest::Snapshot(_) => SNAPSHOT_TIMEOUT,
+            _ => self.network.timeouts.request(),
+        };
+        self.send_encoded(bytes.into(), deadline).await
+    }
+
+    async fn send_encoded(
+        &self,
+        bytes: Bytes,
+        deadline: Duration,
+    ) -> Result<PeerResponse, PeerUnreachable> {
         let response = self
             .network
             .peers
@@ -170,18 +229,13 @@ impl Connection {
         &self,
         kind: fn(Candidacy) -> PeerRequest,
         request: VoteRequest<QuorumTypes>,
-        option: &RPCOption,
     ) -> Result<VoteResponse<QuorumTypes>, CallError> {
         let request = kind(Candidacy {
             vote: request.vote.into(),
             last: request.last_log_id.map(StoredLogId::from),
             is_transfer: request.leadership_transfer,
         });
-        match self
-            .send_request(&request, option.hard_ttl())
-            .await
-            .map_err(failed)?
-        {
+        match self.send_request(&request).await.map_err(failed)? {
             PeerResponse::Voted(Voted {
                 vote,
                 is_granted,
@@ -210,22 +264,17 @@ impl RaftNetworkV2<QuorumTypes> for Connection {
         rpc: AppendEntriesRequest<QuorumTypes>,
         _option: RPCOption,
     ) -> Result<AppendEntriesResponse<QuorumTypes>, CallError> {
-        let entries = rpc
-            .entries
-            .iter()
-            .map(StoredEntry::of)
-            .collect::<Result<Vec<StoredEntry>, _>>();
-        let request = PeerRequest::Append(Append {
-            leader: rpc.vote.into(),
-            previous: rpc.prev_log_id.map(StoredLogId::from),
-            entries: entries.map_err(|error| failed(self.unreachable(&error.to_string())))?,
-            committed: rpc.leader_commit.map(StoredLogId::from),
-        });
-        match self
-            .send_request(&request, APPEND_TIMEOUT)
-            .await
-            .map_err(failed)?
-        {
+        let timeouts = &self.network.timeouts;
+        let deadline = if rpc.entries.is_empty() {
+            timeouts.request()
+        } else {
+            // TCP needs several round trips to reach its speed.
+            timeouts.extend(APPEND_TIMEOUT, 10)
+        };
+        let bytes = self.network.encode_append(&rpc);
+        let bytes = bytes.map_err(|error| failed(self.unreachable(&error.to_string())))?;
+        let response = self.send_encoded(Bytes::clone(&bytes), deadline).await;
+        match response.map_err(failed)? {
             PeerResponse::Appended(appended) => Ok(match appended {
                 Appended::All => AppendEntriesResponse::Success,
                 Appended::UpTo(last) => {
@@ -241,18 +290,18 @@ impl RaftNetworkV2<QuorumTypes> for Connection {
     async fn vote(
         &mut self,
         rpc: VoteRequest<QuorumTypes>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<VoteResponse<QuorumTypes>, CallError> {
-        self.request_vote(PeerRequest::Vote, rpc, &option).await
+        self.request_vote(PeerRequest::Vote, rpc).await
     }
 
     async fn pre_vote(
         &mut self,
         rpc: VoteRequest<QuorumTypes>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<VoteResponse<QuorumTypes>, CallError> {
         let requests_before = self.network.vote_requests.get();
-        let response = self.request_vote(PeerRequest::PreVote, rpc, &option).await;
+        let response = self.request_vote(PeerRequest::PreVote, rpc).await;
         if self.network.vote_requests.get() == requests_before {
             response
         } else {
@@ -282,18 +331,14 @@ impl RaftNetworkV2<QuorumTypes> for Connection {
     async fn transfer_leader(
         &mut self,
         rpc: TransferLeaderRequest<QuorumTypes>,
-        option: RPCOption,
+        _option: RPCOption,
     ) -> Result<openraft::raft::TransferLeaderResponse<QuorumTypes>, CallError> {
         let request = PeerRequest::Transfer(Transfer {
             leader: (*rpc.from_leader()).into(),
             to: *rpc.to_node_id(),
             last: rpc.last_log_id().copied().map(StoredLogId::from),
         });
-        match self
-            .send_request(&request, option.hard_ttl())
-            .await
-            .map_err(failed)?
-        {
+        match self.send_request(&request).await.map_err(failed)? {
             PeerResponse::Done(()) => Ok(Ok(())),
             _ => Err(self.unexpected_response()),
         }
@@ -318,9 +363,7 @@ impl Connection {
                 position: position as u64,
                 bytes: bytes[position..end].to_vec(),
             });
-            let PeerResponse::SnapshotTaken(vote) =
-                self.send_request(&part, SNAPSHOT_TIMEOUT).await?
-            else {
+            let PeerResponse::SnapshotTaken(vote) = self.send_request(&part).await? else {
                 return Err(self.unreachable("unexpected response type"));
             };
             let vote: Vote = vote.into();

@@ -15,6 +15,7 @@ use openraft::async_runtime::{AsyncRuntime, WatchReceiver};
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft::{BasicNode, ChangeMembers, Instant, ServerState};
 
+use super::elections;
 use super::peer_messages::{Incarnation, PeerRequest};
 use super::peers::Network;
 use super::runtime::Runtime;
@@ -24,10 +25,6 @@ use super::types::Metrics;
 
 /// The interval between reconciliation rounds.
 const RECONCILE_INTERVAL: Duration = Duration::from_millis(500);
-/// The timeout of an `Admit` request.
-const ADMIT_TIMEOUT: Duration = Duration::from_secs(1);
-/// A node that has not responded for this long counts as unreachable.
-const UNREACHABLE_AFTER: Duration = Duration::from_secs(1);
 /// A learner that is not a registered broker is removed after being unreachable for this long.
 const REMOVE_AFTER: Duration = Duration::from_secs(300);
 /// A learner counts as caught up when it lags by at most this many entries.
@@ -95,11 +92,11 @@ pub(super) fn spawn(raft: Raft, network: Network, state: Rc<State>) {
 }
 
 /// Whether a node has responded to this leader recently.
-pub(super) fn is_reachable(now: &Metrics, id: u64) -> bool {
+pub(super) fn is_reachable(now: &Metrics, state: &State, id: u64) -> bool {
     now.heartbeat
         .as_ref()
         .and_then(|acks| acks.get(&id)?.as_ref())
-        .is_some_and(|last_ack| last_ack.elapsed() < UNREACHABLE_AFTER)
+        .is_some_and(|last_ack| last_ack.elapsed() < state.timeouts.voter_silence())
 }
 
 fn next_action(
@@ -136,25 +133,33 @@ fn next_action(
     };
     // Also require a recent response: while nothing is written, a dead learner looks caught up.
     let listens = |id: &u64| members.get_node(id).is_some_and(|at| !at.addr.is_empty());
-    let mut learners = members
-        .learner_ids()
-        .filter(|id| state.is_marked_for_promotion(*id) && is_reachable(now, *id) && listens(id));
+    let mut learners = members.learner_ids().filter(|id| {
+        state.is_marked_for_promotion(*id) && is_reachable(now, state, *id) && listens(id)
+    });
     if let Some(learner) = learners.find(has_caught_up) {
         return Some(Action::Promote(learner));
     }
     let is_forgotten = |id: &u64| {
-        led_for >= REMOVE_AFTER && !is_reachable(now, *id) && state.is_forgotten(*id, REMOVE_AFTER)
+        led_for >= REMOVE_AFTER
+            && !is_reachable(now, state, *id)
+            && state.is_forgotten(*id, REMOVE_AFTER)
     };
     members.learner_ids().find(is_forgotten).map(Action::Remove)
 }
 
 /// Changes the membership. The error is the reason for the log.
-async fn change_members(raft: &Raft, change: ChangeMembers<u64, BasicNode>) -> Result<(), String> {
+async fn change_members(
+    raft: &Raft,
+    state: &State,
+    change: ChangeMembers<u64, BasicNode>,
+) -> Result<(), String> {
+    let no_majority = || "a majority of the voters does not follow this node".to_owned();
+    if elections::has_lost_majority(raft, state.timeouts.voter_silence()) {
+        return Err(no_majority());
+    }
     match raft.change_membership(change, true).await {
         Ok(_) => Ok(()),
-        Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) => {
-            Err("a majority of the voters does not follow this node".to_owned())
-        }
+        Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) => Err(no_majority()),
         Err(error) => Err(error.to_string()),
     }
 }
@@ -164,7 +169,7 @@ async fn execute(raft: &Raft, network: &Network, state: &State, action: Action, 
     match action {
         Action::FinishChange => {
             let nothing_more = ChangeMembers::AddVoterIds(BTreeSet::new());
-            if let Err(error) = change_members(raft, nothing_more).await {
+            if let Err(error) = change_members(raft, state, nothing_more).await {
                 log::log!(
                     level,
                     "cannot complete the voter change of the metadata quorum: {error}"
@@ -177,7 +182,7 @@ async fn execute(raft: &Raft, network: &Network, state: &State, action: Action, 
                 "voter {peer} of the metadata quorum has lost its log; demoting it until it has caught up"
             );
             let change = ChangeMembers::RemoveVoters(BTreeSet::from([peer]));
-            if let Err(error) = change_members(raft, change).await {
+            if let Err(error) = change_members(raft, state, change).await {
                 log::log!(level, "cannot demote voter {peer} to an observer: {error}");
             }
             // This must follow the change, because applying a demotion clears the flag.
@@ -193,11 +198,11 @@ async fn execute(raft: &Raft, network: &Network, state: &State, action: Action, 
             }
             let connection = network.connect(peer, &node);
             let admit = PeerRequest::Admit(incarnation);
-            let _ = connection.send_request(&admit, ADMIT_TIMEOUT).await;
+            let _ = connection.send_request(&admit).await;
         }
         Action::Remove(peer) => {
             let change = ChangeMembers::RemoveNodes(BTreeSet::from([peer]));
-            match change_members(raft, change).await {
+            match change_members(raft, state, change).await {
                 Ok(()) => {
                     log::info!("removed unreachable observer {peer} from the metadata quorum")
                 }
@@ -208,7 +213,7 @@ async fn execute(raft: &Raft, network: &Network, state: &State, action: Action, 
         }
         Action::Promote(peer) => {
             let change = ChangeMembers::AddVoterIds(BTreeSet::from([peer]));
-            match change_members(raft, change).await {
+            match change_members(raft, state, change).await {
                 Ok(()) => log::info!("node {peer} is now a voter of the metadata quorum"),
                 Err(error) => log::log!(level, "cannot promote node {peer} to a voter: {error}"),
             }
@@ -225,6 +230,7 @@ mod tests {
     use super::super::state::SnapshotLimits;
     use super::super::types::{Membership, StoredMembership};
     use super::*;
+    use crate::timeouts::Timeouts;
 
     /// Returns the next step for three nodes with these voter sets, after leading for `led_for`.
     fn next_action_with(voters: &[&[u64]], led_for: Duration) -> Option<Action> {
@@ -237,17 +243,13 @@ mod tests {
             replication: Some(BTreeMap::new()),
             ..Metrics::new_initial(1)
         };
-        let network = Network {
-            peers: Rc::new(NoPeers),
-            emptied: Rc::default(),
-            vote_requests: Rc::default(),
-            superseded: Rc::default(),
-        };
         let limits = SnapshotLimits {
             entries: 1,
             bytes: 1,
         };
-        next_action(&now, &network, &State::new(1, None, limits), led_for)
+        let state = State::new(1, None, limits, Timeouts::default());
+        let network = Network::new(Rc::new(NoPeers), &state);
+        next_action(&now, &network, &state, led_for)
     }
 
     #[test]

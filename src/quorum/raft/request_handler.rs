@@ -15,6 +15,7 @@ use openraft::raft::{
 use tokio::time::Instant;
 
 use super::disk::DiskFailure;
+use super::elections;
 use super::peer_messages::{
     Append, Appended, Candidacy, Incarnation, PeerRequest, PeerResponse, SnapshotPart, Transfer,
     Voted,
@@ -112,15 +113,8 @@ impl RequestHandler {
         self.check_recovery(&request)?;
         match request {
             PeerRequest::Append(append) => self.append(append).await,
-            PeerRequest::PreVote(candidacy) => {
-                let voted = self.raft.pre_vote(candidacy.into()).await?;
-                Ok(PeerResponse::Voted(voted.into()))
-            }
-            PeerRequest::Vote(candidacy) => {
-                self.vote_requests.set(self.vote_requests.get() + 1);
-                let voted = self.raft.vote(candidacy.into()).await?;
-                Ok(PeerResponse::Voted(voted.into()))
-            }
+            PeerRequest::PreVote(candidacy) => self.pre_vote(candidacy.into()).await,
+            PeerRequest::Vote(candidacy) => self.vote(candidacy.into()).await,
             PeerRequest::Snapshot(part) => self.receive_snapshot(part).await,
             PeerRequest::Transfer(Transfer { leader, to, last }) => {
                 let last = last.map(LogId::from);
@@ -159,15 +153,57 @@ impl RequestHandler {
         Ok(())
     }
 
+    /// Whether a leader is working, so that a candidate must not replace it. This takes the place
+    /// of the engine's lease, whose length cannot change.
+    fn has_leader(&self, candidate: Vote) -> bool {
+        let watch = &self.state.leader_watch;
+        watch.note_candidate(candidate.leader_id);
+        let is_confirmed = elections::majority_silence(&self.raft)
+            .is_some_and(|silence| silence < self.state.timeouts.voter_silence());
+        is_confirmed || watch.leader_deadline() > Some(Instant::now())
+    }
+
+    /// Returns a rejection, which has this node's vote and last entry.
+    async fn rejection(&self) -> Result<VoteResponse<QuorumTypes>, Rejection> {
+        let rejection = self.raft.with_raft_state(|state| {
+            VoteResponse::new(*state.vote_ref(), state.log_ids.last().copied(), false)
+        });
+        Ok(rejection.await?)
+    }
+
+    /// Returns whether this node would vote for a candidate. It changes nothing.
+    async fn pre_vote(&self, request: VoteRequest<QuorumTypes>) -> Result<PeerResponse, Rejection> {
+        let mut response = self.rejection().await?;
+        let is_electing = self.state.leader_watch.election_deadline() > Some(Instant::now());
+        response.vote_granted = !self.has_leader(request.vote)
+            && !is_electing
+            && request.last_log_id >= response.last_log_id
+            && request.vote >= response.vote;
+        Ok(PeerResponse::Voted(response.into()))
+    }
+
+    async fn vote(&self, mut request: VoteRequest<QuorumTypes>) -> Result<PeerResponse, Rejection> {
+        self.vote_requests.set(self.vote_requests.get() + 1);
+        let response = if !request.leadership_transfer && self.has_leader(request.vote) {
+            self.rejection().await?
+        } else {
+            // The flag only makes the engine ignore its lease.
+            request.leadership_transfer = true;
+            self.raft.vote(request).await?
+        };
+        Ok(PeerResponse::Voted(response.into()))
+    }
+
     async fn append(&self, append: Append) -> Result<PeerResponse, Rejection> {
-        let received_at = Instant::now();
+        let leader = Vote::from(append.leader);
+        let contact = self.state.leader_watch.begin_request(leader.leader_id);
         let entries = append
             .entries
             .into_iter()
             .map(StoredEntry::into_entry)
             .collect::<Result<Vec<_>, _>>();
         let request = AppendEntriesRequest::<QuorumTypes> {
-            vote: append.leader.into(),
+            vote: leader,
             prev_log_id: append.previous.map(LogId::from),
             entries: entries.map_err(DiskFailure::from)?,
             leader_commit: append.committed.map(LogId::from),
@@ -175,7 +211,6 @@ impl RequestHandler {
         let ids = request.entries.iter().map(|entry| entry.log_id);
         let ids: Vec<LogId> = request.prev_log_id.into_iter().chain(ids).collect();
         let has_entries = !request.entries.is_empty();
-        let leader = request.vote;
         self.check_leader(leader, &ids).await?;
         let committed = request.leader_commit;
         let appended = match self.raft.append_entries(request).await? {
@@ -194,7 +229,7 @@ impl RequestHandler {
             AppendEntriesResponse::HigherVote(vote) => Appended::HigherVote(vote.into()),
         };
         if !matches!(appended, Appended::HigherVote(_)) {
-            self.state.record_leader_contact(received_at);
+            contact.accept();
         }
         Ok(PeerResponse::Appended(appended))
     }

@@ -15,11 +15,13 @@ use openraft::{EntryPayload, ServerState};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use super::leader_watch::LeaderWatch;
 use super::stored::StateSnapshot;
 use super::types::{
     Entry, LeaderId, LogId, Records, ServerMetrics, StoredMembership, Vote, broker_id,
 };
 use crate::messages::{Committed, LeadershipChanged, SnapshotInstalled, Subscriber};
+use crate::timeouts::Timeouts;
 use milena_actors::runtime::probe::{self, Point};
 use milena_metadata::Image;
 use milena_metadata::controller::records_level;
@@ -48,10 +50,8 @@ pub(super) struct State {
     applied: Cell<Option<LogId>>,
     members: RefCell<StoredMembership>,
     vote: Cell<Option<Vote>>,
-    /// How long it took to save the newest vote.
-    vote_took: Cell<Duration>,
-    /// When this node last received a request from its leader.
-    last_leader_contact: Cell<Option<Instant>>,
+    pub(super) timeouts: Timeouts,
+    pub(super) leader_watch: LeaderWatch,
     /// The leader id under which this node announced its own leadership.
     leads_as: Cell<Option<LeaderId>>,
     announced: Cell<Option<LeadershipChanged>>,
@@ -143,7 +143,7 @@ impl State {
     pub(super) fn announced_as_voter(&self, id: u64) -> Option<bool> {
         let announcements = self.announcements.borrow();
         let (last_seen, votes) = announcements.get(&id)?;
-        (last_seen.elapsed() < ANNOUNCEMENT_TIMEOUT).then_some(*votes)
+        (last_seen.elapsed() < self.timeouts.extend(ANNOUNCEMENT_TIMEOUT, 2)).then_some(*votes)
     }
 }
 
@@ -152,6 +152,7 @@ impl State {
         own_id: u64,
         snapshot: Option<&StateSnapshot>,
         limits: SnapshotLimits,
+        timeouts: Timeouts,
     ) -> State {
         let state = State {
             own_id,
@@ -159,8 +160,8 @@ impl State {
             applied: Cell::default(),
             members: RefCell::default(),
             vote: Cell::default(),
-            vote_took: Cell::default(),
-            last_leader_contact: Cell::default(),
+            leader_watch: LeaderWatch::new(timeouts.clone()),
+            timeouts,
             leads_as: Cell::default(),
             announced: Cell::default(),
             subscribers: RefCell::default(),
@@ -208,24 +209,6 @@ impl State {
     /// The vote that was saved last.
     pub(super) fn vote(&self) -> Option<Vote> {
         self.vote.get()
-    }
-
-    pub(super) fn vote_took(&self) -> Duration {
-        self.vote_took.get()
-    }
-
-    pub(super) fn set_vote_took(&self, time: Duration) {
-        self.vote_took.set(time);
-    }
-
-    pub(super) fn last_leader_contact(&self) -> Option<Instant> {
-        self.last_leader_contact.get()
-    }
-
-    /// Records contact with a valid leader.
-    pub(super) fn record_leader_contact(&self, at: Instant) {
-        self.last_leader_contact
-            .set(self.last_leader_contact.get().max(Some(at)));
     }
 
     pub(super) fn set_vote(&self, vote: Vote) {
@@ -406,7 +389,7 @@ mod tests {
                 entries: 100,
                 bytes: 100,
             };
-            let state = State::new(1, None, limits);
+            let state = State::new(1, None, limits, Timeouts::default());
             if vote_first {
                 state.set_vote(vote);
             }

@@ -4,6 +4,7 @@ mod lost_disks;
 mod members;
 mod network;
 mod recovery;
+mod slowness;
 mod storage_suite;
 
 use std::cell::RefCell;
@@ -95,8 +96,7 @@ fn config(node: i32, voters: i32) -> QuorumConfig {
             .map(|id| (BrokerId(id), format!("node:{id}")))
             .collect(),
         is_new_cluster: true,
-        heartbeat: Duration::from_millis(100),
-        leader_timeout: Duration::from_millis(700),
+        timeouts: Timeouts::default(),
         snapshot_entries: 1_000,
         snapshot_bytes: 1 << 20,
         kept_entries: 0,
@@ -448,7 +448,7 @@ impl std::fmt::Debug for LocalPeers {
 }
 
 impl Peers for LocalPeers {
-    fn send_request(&self, peer: u64, _address: &str, request: Vec<u8>) -> PeerResponseFuture {
+    fn send_request(&self, peer: u64, _address: &str, request: bytes::Bytes) -> PeerResponseFuture {
         let node = self.0.borrow().get(&peer).cloned();
         Box::pin(async move {
             let reason = || "it is down".to_owned();
@@ -457,7 +457,7 @@ impl Peers for LocalPeers {
                 reason: reason(),
             };
             let node = node.ok_or_else(unreachable)?;
-            node.send(HandlePeerRequest(request))
+            node.send(HandlePeerRequest(request.into()))
                 .await
                 .map_err(|_| unreachable())?
         })

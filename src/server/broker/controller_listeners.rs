@@ -28,6 +28,7 @@ use milena_net::listener::{Accepted, Listener};
 use milena_net::tls::TlsAcceptor;
 use milena_net::{ConnectionContext, ConnectionLimits, Shutdown};
 use milena_quorum::cluster::{QuorumNode, SharedNode, background_tasks, bootstrap};
+use milena_quorum::timeouts::{TimeoutSettings, Timeouts};
 use milena_settings::key;
 use milena_storage::quorum_log::QuorumLog;
 use milena_wire::model::{ClusterId, Uuid};
@@ -88,6 +89,7 @@ impl Cluster {
             config.node.id,
             nodes,
             timeout,
+            Timeouts::new(TimeoutSettings::new(&config.tables())),
             network,
             random,
         ));
@@ -206,7 +208,7 @@ fn listen(
     let token_keys = jwks::begin(
         &config.sasl,
         listeners,
-        &environment.disk,
+        environment,
         &world.outside,
         &shutdown,
     );

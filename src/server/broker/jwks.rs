@@ -8,6 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::Environment;
 use milena_api::sasl::TokenKeys;
 use milena_config::{JwksSource, Listener as ListenerConfig, SaslConfig};
 use milena_net::http_client::HttpClient;
@@ -15,9 +16,13 @@ use milena_net::{Network, Shutdown};
 use milena_security::redaction::redact_url;
 use milena_security::sasl::Jwks;
 use milena_storage::disk::Disk;
+use milena_telemetry::problems::Problems;
+use milena_wire::model::health::{Kind, Problem, Severity};
 
 /// The shortest time between two fetches caused by an unknown key id, which any client can send.
 pub(super) const MISSED_PAUSE: Duration = Duration::from_secs(10);
+/// Shorter failures are left to the retries.
+const FAILURE_TIME_MAX: Duration = Duration::from_secs(5);
 /// The largest file of keys.
 const FILE_BYTES_MAX: usize = 1 << 20;
 
@@ -25,7 +30,7 @@ const FILE_BYTES_MAX: usize = 1 << 20;
 pub(super) fn begin(
     config: &SaslConfig,
     listeners: &[ListenerConfig],
-    disk: &Arc<dyn Disk>,
+    environment: &Environment,
     network: &Arc<dyn Network>,
     shutdown: &Shutdown,
 ) -> BTreeMap<String, Arc<TokenKeys>> {
@@ -39,7 +44,9 @@ pub(super) fn begin(
         let Some(source) = source else { continue };
         let fetcher = Fetcher {
             source: source.clone(),
-            disk: Arc::clone(disk),
+            listener: listener.name.clone(),
+            problems: environment.metrics.problems.clone(),
+            disk: Arc::clone(&environment.disk),
             network: Arc::clone(network),
             keys,
         };
@@ -57,6 +64,8 @@ pub(super) fn begin(
 
 struct Fetcher {
     source: JwksSource,
+    listener: String,
+    problems: Problems,
     disk: Arc<dyn Disk>,
     network: Arc<dyn Network>,
     keys: Arc<TokenKeys>,
@@ -80,6 +89,7 @@ impl Fetcher {
         let url = redact_url(&self.source.url);
         let (mut pause, pause_max) = self.source.backoff_ms;
         let mut has_failed = false;
+        let mut alarm = self.problems.alarm();
         loop {
             match self.read().await.and_then(|json| Jwks::read(&json)) {
                 Ok(keys) => {
@@ -88,10 +98,19 @@ impl Fetcher {
                     }
                     return self.keys.renew(keys);
                 }
-                Err(reason) if !has_failed => {
-                    log::warn!("cannot fetch the OAUTHBEARER keys from {url}, retrying: {reason}");
+                Err(reason) => {
+                    if !has_failed {
+                        log::warn!(
+                            "cannot fetch the OAUTHBEARER keys from {url}, retrying: {reason}"
+                        );
+                    }
+                    let message = format!(
+                        "tokens with a new signing key are refused, because the keys cannot be fetched from {url}: {reason}"
+                    );
+                    let advice = "repair the issuer, or correct sasl.oauthbearer.jwks.endpoint.url";
+                    let problem = Problem::new(Severity::Warning, Kind::TokenKeys, message, advice);
+                    alarm.raise_after(FAILURE_TIME_MAX, problem.about(&self.listener));
                 }
-                Err(_) => {}
             }
             has_failed = true;
             tokio::time::sleep(Duration::from_millis(pause)).await;

@@ -43,10 +43,6 @@ use milena_quorum::raft::{
 use milena_settings::key;
 use milena_wire::model::BrokerId;
 
-/// The leader's heartbeat interval. Several can be lost before an election starts.
-const HEARTBEAT: Duration = Duration::from_millis(200);
-/// The election timeout among several voters. A sole voter elects itself immediately.
-const LEADER_TIMEOUT: Duration = Duration::from_millis(700);
 const SNAPSHOT_ENTRIES: u64 = 50_000;
 const KEPT_ENTRIES: u64 = 1_000;
 
@@ -120,17 +116,18 @@ impl Quorum {
             panic_watch: Some(PanicWatch::new("quorum", Arc::clone(&on_panic))),
         })?
         .start();
-        let space = Space {
-            is_short,
-            quorum: quorum.clone().recipient(),
-        };
+        let space = Space::new(is_short, quorum.clone().recipient());
         let watch = PanicWatch::new("controller", on_panic);
         let sessions = SessionTimes::new(config);
         let mut own =
             controller(config, environment, &quorum, &metadata, watch).with_space_check(space);
         if let Some(cluster) = &cluster {
-            own = with_cluster_duties(own, cluster, config, world, sessions)
-                .with_operations(quorum.clone().recipient(), &environment.metrics);
+            let members = quorum.clone().recipient();
+            own = with_cluster_duties(own, cluster, config, world, sessions).with_operations(
+                members,
+                &environment.metrics,
+                world.threads.clone(),
+            );
         }
         let own = start_controller(own, &quorum);
         let (status, members, controller, heartbeats) = match &cluster {
@@ -141,8 +138,7 @@ impl Quorum {
                 let channel = channel.start();
                 let status = channel.clone().recipient();
                 let members = channel.clone().recipient();
-                let controller = channel.recipient();
-                (status, members, controller, Some(heartbeats))
+                (status, members, channel.recipient(), Some(heartbeats))
             }
             None => {
                 let status = quorum.clone().recipient();
@@ -309,7 +305,8 @@ impl Quorum {
                 tokio::time::sleep(LEADER_BACKOFF).await;
             }
         };
-        if node.votes && tokio::time::timeout(VOTE_TIMEOUT, voting).await.is_err() {
+        let limit = node.timeouts.extend(VOTE_TIMEOUT, 10);
+        if node.votes && tokio::time::timeout(limit, voting).await.is_err() {
             log::warn!(
                 "this node is not a voter of the metadata quorum yet; do not stop another voter until it is"
             );
@@ -381,8 +378,7 @@ fn quorum_config(
         node_id: config.node.id,
         voters: voters(config, cluster),
         is_new_cluster,
-        heartbeat: HEARTBEAT,
-        leader_timeout: LEADER_TIMEOUT,
+        timeouts: cluster.map_or_else(Default::default, |it| it.node.timeouts.clone()),
         snapshot_entries: SNAPSHOT_ENTRIES,
         snapshot_bytes: config.quorum.snapshot_bytes,
         kept_entries: KEPT_ENTRIES,

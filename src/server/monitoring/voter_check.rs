@@ -19,7 +19,7 @@ use milena_wire::model::BrokerId;
 const WRITE_TIMEOUT: Duration = Duration::from_millis(1_500);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// A voter that has been silent for this long is known to be offline, and is not awaited.
-const SILENT_MS: u64 = 1_000;
+const SILENCE_MAX: Duration = Duration::from_secs(1);
 
 /// Returns the voters that have not stored a new entry in time.
 pub(super) async fn stalled_voters(view: &BrokerView) -> BTreeSet<BrokerId> {
@@ -28,7 +28,7 @@ pub(super) async fn stalled_voters(view: &BrokerView) -> BTreeSet<BrokerId> {
     let (Some(before), Some(controller)) = (before, view.controller.upgrade()) else {
         return BTreeSet::new();
     };
-    let deadline = Instant::now() + WRITE_TIMEOUT;
+    let deadline = Instant::now() + view.extend(WRITE_TIMEOUT, 3);
     // A client's request that changes nothing commits an empty entry, in every release.
     let request = Request::DeleteAcls {
         filters: Vec::new(),
@@ -51,7 +51,8 @@ pub(super) async fn stalled_voters(view: &BrokerView) -> BTreeSet<BrokerId> {
         let is_writing = quorum.disk_delay().is_some_and(|it| it >= waited);
         behind.extend(quorum.leader.filter(|_| is_writing));
         let is_awaited = |id: &BrokerId| {
-            quorum.leader == Some(*id) || quorum.silent_ms.get(id).is_some_and(|ms| *ms < SILENT_MS)
+            let silence = quorum.silent_ms.get(id).copied().map(Duration::from_millis);
+            quorum.leader == Some(*id) || silence.is_some_and(|it| it < view.extend(SILENCE_MAX, 2))
         };
         if Instant::now() >= deadline || !behind.iter().any(is_awaited) {
             return behind;

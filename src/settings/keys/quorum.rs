@@ -7,7 +7,6 @@ use crate::config_key::{ConfigKey, ConfigType};
 
 const OWN_FILES: &str = "Without effect: the metadata log uses Milena's own file format and is truncated after snapshots.";
 
-const FIXED_TIMEOUTS: &str = "Without effect: the quorum uses fixed timeouts and replaces a failed leader within about a second.";
 const PUSH_REPLICATION: &str = "Without effect: the quorum leader pushes new entries immediately, and sends snapshots in chunks of 1 MiB.";
 
 pub(super) const KEYS: &[ConfigKey] = &[
@@ -19,16 +18,16 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .doc("Whether a new controller becomes a voter as soon as it has caught up with the metadata log. If false, promote it with `kafka-metadata-quorum add-controller`."),
     int("controller.quorum.election.timeout.ms", "1000")
         .at_least(0)
-        .doc("In Kafka, how long a voter without a leader waits before it starts an election, in milliseconds.")
-        .deviates(FIXED_TIMEOUTS),
+        .doc("How long a voter waits for the outcome of an election before it starts another, in milliseconds.")
+        .deviates("If the key is not set, 100 applies. The timeout grows with the measured delays, and after failed elections."),
     int("controller.quorum.election.backoff.max.ms", "1000")
         .at_least(0)
-        .doc("In Kafka, the maximum backoff between two elections, in milliseconds.")
-        .deviates(FIXED_TIMEOUTS),
+        .doc("The maximum random delay before an election, in milliseconds.")
+        .deviates("If the key is not set, 120 applies."),
     int("controller.quorum.fetch.timeout.ms", "2000")
         .at_least(0)
-        .doc("In Kafka, how long a voter goes without a successful fetch from the leader before it becomes a candidate, in milliseconds.")
-        .deviates(FIXED_TIMEOUTS),
+        .doc("How long a voter goes without contact with the leader before it becomes a candidate, in milliseconds.")
+        .deviates("If the key is not set, 700 applies. The timeout grows while the leader's heartbeats arrive late."),
     int("controller.quorum.fetch.max.bytes", "1048576")
         .at_least(1)
         .doc("In Kafka, the maximum size of a fetch from the metadata log, in bytes.")
@@ -43,12 +42,12 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .deviates("Without effect: changes that arrive during one write are batched into the next."),
     int("controller.quorum.request.timeout.ms", "2000")
         .at_least(0)
-        .doc("In Kafka, the timeout of a request to another voter, in milliseconds.")
-        .deviates(FIXED_TIMEOUTS),
+        .doc("The timeout of a vote, a heartbeat or a query to a controller, in milliseconds.")
+        .deviates("The timeout grows with the measured delays."),
     int("controller.quorum.retry.backoff.ms", "20")
         .at_least(0)
-        .doc("In Kafka, the backoff before a request to another voter is retried, in milliseconds.")
-        .deviates(FIXED_TIMEOUTS),
+        .doc("The backoff before a failed connection to a controller is retried, in milliseconds.")
+        .deviates("Repeated failures raise it to ten times this value."),
     unset("metadata.log.dir", ConfigType::String)
         .doc("The directory of the metadata log. Defaults to the first entry of `log.dirs`. Put it on a separate disk to isolate the quorum from partition I/O."),
     long("metadata.log.max.record.bytes.between.snapshots", "20971520")

@@ -24,6 +24,7 @@ use crate::raft::{
     ChangeMember, HandlePeerRequest, MemberError, QuorumActor, QuorumConfig, QuorumDescription,
     QuorumFailed, QuorumParts, QuorumStatus, Shutdown, voter_id,
 };
+use crate::timeouts::Timeouts;
 use milena_actors::runtime::disk_threads::ThreadSource;
 use milena_metadata::MetadataRecord;
 use milena_storage::disk::Disk;
@@ -182,6 +183,7 @@ impl Cluster {
         let quorum = QuorumActor::new(QuorumParts {
             config: QuorumConfig {
                 node_id: BrokerId(id),
+                timeouts: Timeouts::new(*self.config.timeouts.settings()),
                 ..self.config.clone()
             },
             log: QuorumLog::open(disk, "/quorum".into(), 1 << 16).unwrap(),

@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use actix::Addr;
+use bytes::Bytes;
 
 use crate::raft::{
     HandlePeerRequest, PeerResponseFuture, PeerUnreachable, Peers, QuorumActor, voter_id,
@@ -23,6 +24,10 @@ struct State {
     cut_off: BTreeSet<u64>,
     /// The percentage of messages that are lost.
     lost: u64,
+    /// The delay that is added to each message.
+    delay: Duration,
+    /// The requests since [`Network::record_requests`].
+    recorded: Option<Vec<Bytes>>,
 }
 
 /// A handle to the network. Clones share it.
@@ -36,6 +41,8 @@ impl Network {
             nodes: BTreeMap::new(),
             cut_off: BTreeSet::new(),
             lost: 0,
+            delay: Duration::ZERO,
+            recorded: None,
         })))
     }
 
@@ -68,13 +75,24 @@ impl Network {
         self.0.borrow_mut().lost = percent;
     }
 
+    pub(super) fn set_round_trip(&self, time: Duration) {
+        self.0.borrow_mut().delay = time / 2;
+    }
+
+    /// Starts recording requests, and returns those since the previous call.
+    pub(super) fn record_requests(&self) -> Vec<Bytes> {
+        let recorded = self.0.borrow_mut().recorded.replace(Vec::new());
+        recorded.unwrap_or_default()
+    }
+
     /// Completes when a message has arrived, and never if it is lost.
     async fn transmit(&self, from: u64, to: u64) {
         let (delay, is_lost) = {
             let State { random, lost, .. } = &mut *self.0.borrow_mut();
             (1 + random.below(DELAY_MS_MAX), random.percent(*lost))
         };
-        tokio::time::sleep(Duration::from_millis(delay)).await;
+        let delay = self.0.borrow().delay + Duration::from_millis(delay);
+        tokio::time::sleep(delay).await;
         let is_cut = |node| self.0.borrow().cut_off.contains(&node);
         if is_lost || is_cut(from) || is_cut(to) {
             std::future::pending().await
@@ -90,9 +108,12 @@ struct Transport {
 }
 
 impl Peers for Transport {
-    fn send_request(&self, peer: u64, _address: &str, request: Vec<u8>) -> PeerResponseFuture {
+    fn send_request(&self, peer: u64, _address: &str, request: Bytes) -> PeerResponseFuture {
         let network = self.network.clone();
         let node = self.node;
+        if let Some(recorded) = &mut network.0.borrow_mut().recorded {
+            recorded.push(request.clone());
+        }
         Box::pin(async move {
             network.transmit(node, peer).await;
             let target = network.0.borrow().nodes.get(&peer).cloned();
@@ -102,7 +123,7 @@ impl Peers for Transport {
             };
             let response = target
                 .ok_or_else(refused)?
-                .send(HandlePeerRequest(request))
+                .send(HandlePeerRequest(request.into()))
                 .await;
             network.transmit(peer, node).await;
             response.map_err(|_| refused())?

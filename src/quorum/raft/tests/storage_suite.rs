@@ -143,7 +143,7 @@ fn empty_store() -> (DenseLog, DenseStateMachine) {
         entries: u64::MAX,
         bytes: u64::MAX,
     };
-    let state = Rc::new(State::new(OWN_ID, None, limits));
+    let state = Rc::new(State::new(OWN_ID, None, limits, Default::default()));
     (
         DenseLog(LogStore::new(disk.clone(), Rc::clone(&state))),
         DenseStateMachine(StateMachine::new(disk, state)),

@@ -22,7 +22,7 @@ use milena_metadata::{EffectiveConfig, Image, min_isr};
 use milena_quorum::raft::{QuorumDescription, QuorumReplica, QuorumStatus};
 use milena_settings::key;
 use milena_wire::CollectTree as _;
-use milena_wire::model::health::{ClusterHealth, NodeVersions, Problem};
+use milena_wire::model::health::{ClusterHealth, Kind, NodeVersions, Problem, Severity};
 use milena_wire::model::{BrokerId, TopicPartition};
 use milena_wire::release;
 
@@ -36,6 +36,10 @@ const APPLY_POLL_INTERVAL: Duration = Duration::from_millis(5);
 const STATUS_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// A follower counts as silent if its next fetch is this much overdue.
 const FETCH_DELAY_MAX: Duration = Duration::from_secs(1);
+/// The highest delay between nodes for which a check waits longer. Its client has a timeout too.
+const DELAY_MAX: Duration = Duration::from_millis(1_500);
+/// The delay between nodes from which it is reported. A single stall stays below it.
+const SLOW_DELAY: Duration = Duration::from_millis(500);
 /// The maximum number of offline logs that a status lists.
 const OFFLINE_LOGS_MAX: usize = 1_000;
 /// The maximum number of collections that run, and that wait.
@@ -57,6 +61,7 @@ pub(in crate::monitoring) struct Collect {
     brokers: Vec<BrokerId>,
     query: Query,
     has_controllers: bool,
+    timeout: Duration,
     reply: oneshot::Sender<Responses>,
 }
 
@@ -83,15 +88,12 @@ pub(in crate::monitoring) async fn run_collector(
 
 async fn collect(reports: Rc<ClusterReports>, request: Collect) {
     let controllers = async {
-        let view = reports
-            .reporter
-            .view
-            .load_full()
-            .filter(|_| request.has_controllers)?;
+        let view = reports.reporter.view.load_full();
+        let view = view.filter(|_| request.has_controllers)?;
         Some(reports.reporter.controller_problems(&view).await)
     };
     let (brokers, controllers) = tokio::join!(
-        reports.collect_from(&request.brokers, &request.query, STATUS_TIMEOUT),
+        reports.collect_from(&request.brokers, &request.query, request.timeout),
         controllers
     );
     let statuses = brokers
@@ -152,9 +154,9 @@ impl Reporter {
         if let Some(node) = view.quorum_node.upgrade() {
             let mut excluded = Vec::from_iter(view.image.load().brokers.keys().copied());
             excluded.push(view.broker);
-            let responses = node.controller_problems(&excluded, STATUS_TIMEOUT).await;
+            let responses = node.controller_problems(&excluded, view.extend(STATUS_TIMEOUT, 2));
             let decode = |(id, json): (_, Bytes)| Some((id, serde_json::from_slice(&json).ok()?));
-            problems.extend(responses.into_iter().filter_map(decode));
+            problems.extend(responses.await.into_iter().filter_map(decode));
         }
         if !view.is_broker {
             let status = self.own_status(view, None).await;
@@ -260,14 +262,20 @@ impl Reporter {
         has_controllers: bool,
     ) -> Option<Responses> {
         let (reply, statuses) = oneshot::channel();
+        // A health check must not take a distant broker for one that does not respond.
+        let limit = match self.view.load_full() {
+            Some(view) if has_controllers => view.extend(STATUS_TIMEOUT, 2),
+            _ => STATUS_TIMEOUT,
+        };
         let request = Collect {
             brokers,
             query,
             has_controllers,
+            timeout: limit,
             reply,
         };
         self.collector.try_send(request).ok()?;
-        timeout(2 * STATUS_TIMEOUT, statuses).await.ok()?.ok()
+        timeout(limit + STATUS_TIMEOUT, statuses).await.ok()?.ok()
     }
 
     /// Returns this broker's status, with its replica of `partition`.
@@ -278,7 +286,7 @@ impl Reporter {
     ) -> BrokerStatus {
         let problems = match &partition {
             Some((topic, index)) => self.table.raised_in(&format!("{topic}-{index}")),
-            None => self.table.raised(),
+            None => [self.table.raised(), Vec::from_iter(view.slowness())].concat(),
         };
         let replica = partition.and_then(|(topic, index)| {
             let (dir, log) = view.log_dirs.open_log(&TopicPartition::new(topic, index))?;
@@ -290,7 +298,7 @@ impl Reporter {
         });
         let fetch_wait =
             EffectiveConfig::of_file(&view.tables).millis(key!("replica.fetch.wait.max.ms"));
-        let fetch_timeout = fetch_wait + FETCH_DELAY_MAX;
+        let fetch_timeout = fetch_wait + view.extend(FETCH_DELAY_MAX, 2);
         BrokerStatus {
             silent_followers: view
                 .lease
@@ -332,10 +340,36 @@ impl Reporter {
 }
 
 impl BrokerView {
+    /// Returns the time of one round trip or flush between the nodes.
+    fn delay(&self) -> Duration {
+        let node = self.quorum_node.upgrade();
+        node.map_or(Duration::ZERO, |node| node.timeouts.delay())
+    }
+
+    /// Returns the timeout of a check that needs this many round trips or flushes.
+    pub(in crate::monitoring) fn extend(&self, base: Duration, steps: u32) -> Duration {
+        base + self.delay().min(DELAY_MAX) * steps
+    }
+
+    /// Returns the notice that this node has raised its timeouts considerably, if it has.
+    fn slowness(&self) -> Option<Problem> {
+        let node = self.broker;
+        let delay = Some(self.delay()).filter(|delay| *delay >= SLOW_DELAY)?;
+        let message = format!(
+            "node {node} measures delays of {:.1} s to the controllers or on its metadata disk, so metadata changes and fail-overs are slow",
+            delay.as_secs_f64()
+        );
+        let advice = "check the round trips between the nodes, the flush time of the metadata disks, and CPU throttling";
+        Some(Problem::new(Severity::Notice, Kind::QuorumSlow, message, advice).on(node))
+    }
+
     /// Returns the quorum as its leader describes it, or `None` if no leader responds that a
     /// majority of the voters confirms.
     pub(in crate::monitoring) async fn confirmed_quorum(&self) -> Option<QuorumDescription> {
-        let request = timeout(QUORUM_TIMEOUT, self.leader_quorum.send(QuorumStatus));
+        let request = timeout(
+            self.extend(QUORUM_TIMEOUT, 2),
+            self.leader_quorum.send(QuorumStatus),
+        );
         let quorum = request.await.ok()?.ok()?;
         quorum.leader.is_some().then_some(quorum)
     }
@@ -363,25 +397,26 @@ impl BrokerView {
 
     /// Waits briefly until the image reaches the high watermark of `quorum`.
     async fn metadata_of(&self, quorum: &QuorumDescription) -> (QuorumFacts, Arc<Image>) {
-        let quorum = quorum_facts(quorum);
+        let quorum = quorum_facts(quorum, self.extend(Duration::ZERO, 2));
         let applied = async {
             while quorum.leader.is_some() && self.image.load().version < quorum.committed {
                 sleep(APPLY_POLL_INTERVAL).await;
             }
         };
         // After a timeout, the image counts as stale.
-        let _ = timeout(APPLY_TIMEOUT, applied).await;
+        let _ = timeout(self.extend(APPLY_TIMEOUT, 2), applied).await;
         (quorum, self.image.load_full())
     }
 }
 
-fn quorum_facts(quorum: &QuorumDescription) -> QuorumFacts {
+/// A voter's silence counts only beyond `expected_silence`, which slow links and disks explain.
+fn quorum_facts(quorum: &QuorumDescription, expected_silence: Duration) -> QuorumFacts {
     let voter = |voter: &QuorumReplica| {
         let silent_ms = quorum.silent_ms.get(&voter.id).copied();
         let silent_ms = (quorum.leader == Some(voter.id)).then_some(0).or(silent_ms);
         let log_end = voter.log_end_offset.unwrap_or(0);
         let facts = VoterFacts {
-            silence: silent_ms.map(Duration::from_millis),
+            silence: silent_ms.map(|ms| Duration::from_millis(ms).saturating_sub(expected_silence)),
             lag: quorum.high_watermark.saturating_sub(log_end),
         };
         (voter.id, facts)

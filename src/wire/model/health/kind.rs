@@ -68,6 +68,8 @@ kinds! {
     TransactionHanging = "transaction-hanging", "operations/runbooks.md#a-transaction-hangs";
     DeletionHold = "deletion-hold", "operations/runbooks.md#deletion-is-on-hold";
     DecisionNeeded = "decision-needed", "operations/runbooks.md#deletion-is-on-hold";
+    TokenKeys = "token-keys", "operations/security.md#oauth";
+    QuorumSlow = "quorum-slow", "reference/replication.md#slow-clusters";
 }
 
 impl Kind {
