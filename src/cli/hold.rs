@@ -41,7 +41,7 @@ pub(super) struct HoldArguments {
     /// Resume them, unless a decision is pending
     #[arg(long)]
     lift: bool,
-    /// Lift the hold although retention then deletes the listed topics' old records
+    /// Lift the hold although retention or compaction then deletes the listed topics' old records
     #[arg(long, requires = "lift")]
     accept_retention: bool,
     /// Lift the hold despite all pending decisions. This can delete records
@@ -85,7 +85,9 @@ async fn set(session: &Session) -> Done {
 
 async fn lift(session: &Session, arguments: &HoldArguments) -> Done {
     session.name_cluster();
-    let is_accepted = |it: &Problem| arguments.accept_retention && it.subject == "retention";
+    let is_accepted = |it: &Problem| {
+        arguments.accept_retention && ["retention", "compaction"].contains(&it.subject.as_str())
+    };
     let may_lift = |health: &ClusterHealth| {
         health
             .problems
@@ -103,7 +105,7 @@ async fn lift(session: &Session, arguments: &HoldArguments) -> Done {
         }
         if !may_lift(&health) {
             show(session, &health).await?;
-            return Err("nothing was changed; settle these problems, or accept their effects: those of retention with --accept-retention, or all with --force".into());
+            return Err("nothing was changed; settle these problems, or accept their effects: those of retention and compaction with --accept-retention, or all with --force".into());
         }
         health
     };
@@ -196,8 +198,11 @@ fn is_blocking(problem: &Problem) -> bool {
     BLOCKING.iter().any(|kind| problem.is(*kind))
 }
 
+/// Compaction is only a notice, because it cannot be settled. It can still delete the records of a
+/// topic whose change of `cleanup.policy` a recovery has lost.
 fn is_pending(problem: &Problem) -> bool {
-    is_blocking(problem) && problem.severity != Severity::Notice
+    is_blocking(problem)
+        && (problem.severity != Severity::Notice || problem.subject == "compaction")
 }
 
 fn has_subject(health: &ClusterHealth, subject: &str) -> bool {

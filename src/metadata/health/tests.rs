@@ -227,6 +227,8 @@ fn missing_redundancy_blocks_a_stop_unless_it_is_ignored() {
     assert_eq!(safe, [true, false, true]);
     cluster.quorum.voters.remove(&BrokerId(2));
     assert_eq!(cluster.blockers()[2], "no-redundancy");
+    cluster.set_voter(2, 0, 0);
+    assert_eq!(cluster.blockers()[2], "");
 }
 
 #[test]
@@ -242,6 +244,15 @@ fn a_replica_that_is_being_added_is_only_a_notice() {
         });
     assert_eq!(cluster.problems(), [Kind::Reassignment.name()]);
     assert!(cluster.health().is_healthy());
+    cluster
+        .image
+        .replay(&MetadataRecord::PartitionReassignment {
+            topic_id: TOPIC,
+            partition: 0,
+            adding: Vec::new(),
+            removing: Vec::new(),
+        });
+    assert_eq!(cluster.problems(), [Kind::UnderReplicated.name()]);
 }
 
 #[test]
@@ -253,6 +264,23 @@ fn maintenance_mode_is_only_a_notice() {
     });
     assert_eq!(cluster.problems(), [Kind::Maintenance.name()]);
     assert!(cluster.health().is_healthy());
+    cluster.image.replay(&MetadataRecord::BrokerMode {
+        id: BrokerId(2),
+        mode: crate::records::BrokerMode::Active,
+    });
+    assert_eq!(cluster.problems(), [""; 0]);
+}
+
+#[test]
+fn an_unready_broker_and_a_nearly_full_disk_are_problems_while_they_last() {
+    let mut cluster = Cluster::new(&[(ALL, ALL)]);
+    cluster.status(2).problem = Some("stopping".to_owned());
+    cluster.status(3).directories[0].free_bytes = 5;
+    assert_eq!(cluster.problems(), ["broker-not-ready", "disk-nearly-full"]);
+    cluster.status(2).problem = None;
+    assert_eq!(cluster.problems(), ["disk-nearly-full"]);
+    cluster.status(3).directories[0].free_bytes = 50;
+    assert_eq!(cluster.problems(), [""; 0]);
 }
 
 #[test]

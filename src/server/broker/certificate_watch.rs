@@ -77,7 +77,7 @@ impl CertificateWatch {
             return self.restart.clear();
         };
         let message = format!("it could not return after a restart: {obstacle}");
-        let advice = "correct the keystore or truststore that the configuration names before you stop the node";
+        let advice = "correct the keystore or truststore that the configuration names before you stop the node; if you have changed the configuration to name valid ones, add `--ignore restart-would-fail`";
         let problem = Problem::new(Severity::Warning, Kind::RestartWouldFail, message, advice);
         self.restart.raise_after(delay, problem.about(listener));
     }

@@ -115,6 +115,14 @@ with check("a start with the hold deletes nothing but what the operator deletes,
     restart(node)
     equal(json.loads(site.shell("milena cluster hold --output json")), {"isHeld": False, "problems": []})
 
+with check("compaction must be accepted, and new topics do not prevent a lift"), cluster("table", SINGLE) as site:
+    site.shell("milena cluster hold --set")
+    site.create_orders("--partitions 1 --config cleanup.policy=compact")
+    wait_until("the review lists the topic", lambda: "compaction keeps only" in site.shell("milena cluster hold"))
+    has(site.shell(LIFT, status=1), "compaction keeps only", "--accept-retention")
+    churn = "for n in $(seq 60); do milena topics create new-$n; sleep 0.1; done"
+    has(site.shell(f"({churn}) >/dev/null & {LIFT} --accept-retention; status=$?; wait; exit $status"), "The hold is lifted")
+
 with check("the hold is not lifted on the review of earlier settings"), cluster("race", SINGLE) as site:
     site.create_orders("--partitions 1")
     site.produce(5)

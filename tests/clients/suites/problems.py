@@ -1,5 +1,6 @@
 """The health check names the troubles that leave every broker running, and raises no false alarms. Each check has nodes of its own."""
 import contextlib
+import json
 import pathlib
 import re
 import struct
@@ -14,6 +15,7 @@ from confluent_kafka.admin import AdminClient
 import harness
 from checks import check, equal, finish, has, true
 from harness import CONSOLE, MONITORING, Node, http, stores, wait_until
+from issuer import Issuer
 from operator_tools import HEALTH, WAIT, milena, milena_json
 
 DAY = 86_400
@@ -243,6 +245,23 @@ with check("a group that has stopped is a note in the console, until retention t
     true("readers" not in http(node.bootstrap, CONSOLE, "/")[1].partition("Notes")[0], "the group is also a problem")
     milena(node.bootstrap, "configs", "--alter", "--topic", "letters", "--add-config", "retention.ms=1000")
     wait_until("the console warns", lambda: "retention is about to delete" in http(node.bootstrap, CONSOLE, "/")[1])
+
+with check("an OAuth issuer whose keys are unavailable is reported until they return"):
+    Issuer.new_key("first")
+    keys = pathlib.Path("keys.json").absolute()
+    content = json.dumps({"keys": list(Issuer.keys.values())})
+    keys.write_text(content)
+    node = harness.Milena("issuer", [
+        "sasl.enabled.mechanisms=OAUTHBEARER", f"sasl.oauthbearer.jwks.endpoint.url=file:{keys}", "sasl.oauthbearer.expected.issuer=issuer",
+        "sasl.oauthbearer.expected.audience=kafka", "sasl.oauthbearer.jwks.endpoint.refresh.ms=1000"])
+    node.overrides.append(f"listeners=PLAINTEXT://{node.bootstrap},SASL_PLAINTEXT://127.0.0.1:{harness.free_port()}")
+    node.start()
+    milena(node.bootstrap, *HEALTH, *WAIT)
+    keys.unlink()
+    has(wait_for_problem(node, "token-keys")["message"], "keys.json")
+    keys.write_text(content)
+    milena(node.bootstrap, *HEALTH, *WAIT)
+    node.stop()
 
 with contextlib.ExitStack() as stack:
     controller, source, _ = members = harness.form("dedicated", ["controller", "broker", "broker"], {"default.replication.factor": "2"})

@@ -56,7 +56,9 @@ def upload(site: Site) -> None:
 def continue_after_recovery(site: Site) -> None:
     site.wait_until_healthy()
     site.verify()
-    has(site.type("Deletion is on hold", "--lift"), "The hold is lifted")
+    has_compacted_topic = "table" in site.shell("milena topics --list").split()
+    accepted = {"--lift": "--lift --accept-retention"} if has_compacted_topic else None
+    has(site.type("Deletion is on hold", "--lift", values=accepted), "The hold is lifted")
     upload(site)
     site.verify()
     has(site.shell("milena storage verify --bucket server.properties"), "problems: 0")

@@ -15,7 +15,9 @@ use milena_actors::log_dir::assignment::LogDirs;
 use milena_actors::log_dir::open_logs::OpenLog;
 use milena_actors::runtime::clock::Clock;
 use milena_metadata::deletion_hold::{HOLD, stored};
-use milena_metadata::{Image, PartitionImage, internal_topics, is_tiered};
+use milena_metadata::{
+    ConfigResource, Image, PartitionImage, ResourceKind, internal_topics, is_tiered,
+};
 use milena_storage::StorageError;
 use milena_telemetry::problems::Problems;
 use milena_tier::{Random, Tier, TierError};
@@ -195,15 +197,20 @@ impl Review {
     }
 }
 
-/// Whether the images have the same settings, partitions and leaders.
+/// Whether the reviewed topics that still exist have the same settings, partitions and leaders. A
+/// topic that was created since has no records from before the hold, unless the review has reported
+/// them as strays or unknown objects.
 fn has_same_findings(reviewed: &Image, current: &Image) -> bool {
     let epoch = |partition: &PartitionImage| partition.leader_epoch;
-    reviewed.configs == current.configs
-        && reviewed.topics.size() == current.topics.size()
-        && current.topics.iter().all(|(id, now)| {
-            reviewed.topics.get(id).is_some_and(|then| {
+    let is_shared = |(resource, _): &(&ConfigResource, _)| resource.kind != ResourceKind::Topic;
+    let [then, now] = [reviewed, current].map(|image| image.configs.iter().filter(is_shared));
+    then.eq(now)
+        && reviewed.topics.iter().all(|(id, then)| {
+            current.topics.get(id).is_none_or(|now| {
                 let epochs = then.partitions.iter().map(epoch);
+                let kind = ResourceKind::Topic;
                 epochs.eq(now.partitions.iter().map(epoch))
+                    && reviewed.config(kind, &then.name) == current.config(kind, &now.name)
             })
         })
 }
