@@ -60,7 +60,7 @@ async fn announce(node: &QuorumNode) {
     loop {
         // A leader does not step down when it loses its majority.
         let outcome = if node.leads_without_majority().await {
-            Err(MemberError::NotLeader { leader: None })
+            node.announce_to_successor(&announce).await
         } else {
             node.change_member(&announce).await
         };

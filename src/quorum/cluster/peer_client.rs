@@ -231,6 +231,18 @@ impl QuorumNode {
         outcome
     }
 
+    /// Sends an announcement to the leader that has replaced this node, if there is one. It contacts
+    /// this node only if that is still a member.
+    pub(super) async fn announce_to_successor(
+        &self,
+        announce: &ChangeMember,
+    ) -> Result<(), MemberError> {
+        match self.discover_leader().await.filter(|id| *id != self.id) {
+            Some(successor) => self.change_member_at(successor, announce).await,
+            None => Err(MemberError::NotLeader { leader: None }),
+        }
+    }
+
     async fn change_member_at(
         &self,
         leader: BrokerId,

@@ -228,7 +228,8 @@ impl MembershipChanger {
                 "without node {node}, too few voters would be reachable; start the other voters, or remove the failed ones first"
             )));
         }
-        if is_leaving && id == *self.raft.node_id() {
+        // A leader that removed itself would never hear of its successor.
+        if id == *self.raft.node_id() {
             return Err(self.transfer_leadership().await);
         }
         self.state.unmark_for_promotion(id);

@@ -38,6 +38,20 @@ fn the_next_leader_does_not_promote_a_removed_voter() {
     });
 }
 
+/// A leader makes no announcement while it lacks its majority, so it can look like a stopped node.
+#[test]
+fn a_leader_leaves_its_removal_to_its_successor() {
+    simulate(1, async |mut cluster| {
+        let [leader, ..] = three(&mut cluster).await;
+        let result = cluster.change(leader, remove(leader)).await;
+        let next = cluster.leader(Duration::from_secs(1)).await;
+        let successor = Some(BrokerId(next));
+        assert_eq!(result, Err(MemberError::NotLeader { leader: successor }));
+        assert_eq!(cluster.change(next, remove(leader)).await, Ok(()));
+        assert_eq!(cluster.describe(leader).await.leader, successor);
+    });
+}
+
 #[test]
 fn an_interrupted_removal_has_an_unknown_outcome() {
     simulate(1, async |mut cluster| {
