@@ -116,6 +116,22 @@ impl Node {
         self.pause.resume();
     }
 
+    /// Lets the broker run only in a tenth of each period, as a CPU quota does.
+    #[cfg(test)]
+    pub(super) fn throttle(&self, period: Option<Duration>) {
+        self.pause.throttle(period);
+    }
+
+    /// Gives the disk to the machine with this name. The former one drops all packets from now on.
+    #[cfg(test)]
+    pub(super) async fn move_to(&mut self, name: &str) {
+        self.network.isolate(&self.name);
+        self.kill().await;
+        self.network.host(name);
+        self.network.misdirect(&self.name, name);
+        name.clone_into(&mut self.name);
+    }
+
     /// Kills the broker as `kill -9` does. Everything it wrote stays on the disk, flushed or not.
     pub async fn kill(&mut self) {
         self.disk.end_process();

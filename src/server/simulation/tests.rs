@@ -34,6 +34,7 @@ mod machines;
 mod maintenance;
 mod membership;
 mod month;
+mod moved_node;
 mod nemesis;
 mod overload;
 mod plan;
@@ -59,6 +60,7 @@ mod share_restarts;
 mod share_state;
 mod share_upgrade;
 mod share_workload;
+mod slowness;
 mod snapshots;
 mod stale_names;
 mod streams_workload;
@@ -198,6 +200,11 @@ fn a_cluster_keeps_acknowledged_records_under_faults() {
 #[test]
 fn a_cluster_heals_damaged_disks() {
     try_seeds(Plan::for_damage, 2, CLUSTER_MINUTES);
+}
+
+#[test]
+fn a_slow_cluster_makes_progress_under_faults() {
+    try_seeds(Plan::for_slow_cluster, 2, CLUSTER_MINUTES);
 }
 
 #[test]

@@ -131,7 +131,9 @@ impl Machines {
     async fn elect_last_known_replicas(&self) {
         let is_offline = |partition: &PartitionImage| partition.leader == BrokerId::NONE;
         if find_partition(&self.first().image(), is_offline).is_some() {
-            self.simulation.pass(LED_WITHIN).await;
+            self.simulation
+                .pass(self.plan.slowness.extend(LED_WITHIN))
+                .await;
             elect_unclean(&Client::new(&self.simulation, "operator", 1)).await;
         }
     }
@@ -145,7 +147,8 @@ impl Machines {
                 self.simulation.pass(TICK).await;
             }
         };
-        let waited = tokio::time::timeout(IN_SYNC_WITHIN, all_vote).await;
+        let waited =
+            tokio::time::timeout(self.plan.slowness.extend(IN_SYNC_WITHIN), all_vote).await;
         assert!(waited.is_ok(), "the voters are not {expected:?} again");
     }
 
@@ -155,6 +158,7 @@ impl Machines {
         bound: Duration,
         condition: impl Fn(&PartitionImage) -> bool,
     ) {
+        let bound = self.plan.slowness.extend(bound);
         let begun = self.simulation.now().0;
         loop {
             self.check_invariants();

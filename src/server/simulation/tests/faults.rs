@@ -273,6 +273,9 @@ impl Machines {
         log::info!("{} recovers", host(id));
         if self.link_faults.iter().any(|(node, _)| *node == id) {
             self.simulation.network().heal();
+            self.plan
+                .slowness
+                .apply_to_links(&self.simulation, &self.ids());
             for (node, fault) in std::mem::take(&mut self.link_faults) {
                 if node != id {
                     self.break_link(node, fault);
@@ -280,9 +283,11 @@ impl Machines {
             }
         }
         self.correct_clock(id);
+        let slowness = self.plan.slowness;
         let machine = self.machine(id);
         machine.node.resume();
         machine.node.repair_disk();
+        slowness.apply_to_node(id, &machine.node);
         if machine.has_failed_directory {
             self.kill(&[id]).await;
             self.machine(id).has_failed_directory = false;

@@ -20,7 +20,7 @@ const STALL_TIME_MAX: Duration = Duration::from_secs(30);
 /// How long a problem may outlast its fault. The cleaner has the longest backoff.
 const RECOVERY_TIME_MAX: Duration = Duration::from_secs(300);
 const CHECK_INTERVAL: Duration = Duration::from_secs(3);
-const CHECK_TIMEOUT: Duration = Duration::from_secs(7);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(15);
 /// The problems that rightly stay until an operator acts. They must not excuse a stall either.
 const NEED_AN_OPERATOR: [Kind; 2] = [Kind::RecordsTruncated, Kind::WeakSettings];
 

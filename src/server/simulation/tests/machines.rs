@@ -198,6 +198,7 @@ impl Machines {
             clock_offsets: vec![0],
             has_similar_clocks: false,
         };
+        machines.apply_slowness();
         if plan.layout == Layout::Grown {
             let first = &mut machines.machines[0].node;
             first.object_store = plan.object_store();
@@ -214,7 +215,9 @@ impl Machines {
 
     /// Starts the nodes that are down and waits until all serve.
     pub(super) async fn start_all(&mut self) {
-        for _ in 0..START_TIMEOUT.div_duration_f64(START_POLL) as u32 {
+        self.apply_slowness();
+        let limit = self.plan.slowness.extend(START_TIMEOUT);
+        for _ in 0..limit.div_duration_f64(START_POLL) as u32 {
             self.refresh().await;
             if self.machines.iter().all(|it| it.handle().is_some()) {
                 return;
@@ -230,7 +233,7 @@ impl Machines {
             .filter(|it| it.handle().is_none())
             .map(|machine| machine.id)
             .collect();
-        panic!("nodes {starting:?} did not start within {START_TIMEOUT:?}");
+        panic!("nodes {starting:?} did not start within {limit:?}");
     }
 
     /// Updates all process states and checks the invariants that hold at all times.

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use super::faults::{FLOOR_BYTES, Fault};
 use super::overload::TINY_REQUEST_BYTES;
+use super::slowness::Slowness;
 use super::tiering;
 use crate::simulation::Simulation;
 use milena_actors::runtime::probe::Point;
@@ -175,6 +176,7 @@ pub(super) struct Plan {
     unusual: Vec<Vec<Setting>>,
     /// The node from whose configuration `/two` is removed at the moment.
     pub(super) has_one_directory: Option<usize>,
+    pub(super) slowness: Slowness,
     /// The store that all nodes share, if the topics are tiered.
     pub(super) store: Option<SeededStore>,
 }
@@ -223,6 +225,18 @@ impl Plan {
             }
             plan.remove_unsafe_combinations();
         }
+        plan
+    }
+
+    /// A plan whose links, disks or nodes are slow for the whole trial. It has no unusual settings,
+    /// whose short timeouts and small fetches assume a fast cluster.
+    pub(super) fn for_slow_cluster(simulation: &Simulation) -> Plan {
+        let mut plan = Plan::for_cluster(simulation);
+        plan.slowness = Slowness::draw(simulation);
+        plan.unusual = vec![Vec::new()];
+        plan.has_tiny_pools = false;
+        plan.metadata_history = 0;
+        plan.disable(Workload::Bursts);
         plan
     }
 
@@ -285,6 +299,7 @@ impl Plan {
             has_tiny_pools: simulation.below(2) == 0,
             unusual: unusual.collect(),
             has_one_directory: None,
+            slowness: Slowness::default(),
             store: None,
         }
     }

@@ -103,6 +103,12 @@ impl Scenario {
         }
     }
 
+    /// Starts or restarts one node.
+    pub(super) async fn restart(&mut self, id: i32, config: ServerConfig) {
+        let broker = self.node(id).start(config).await.unwrap();
+        self.brokers[usize::try_from(id - 1).unwrap()] = broker;
+    }
+
     /// Stops all three nodes cleanly, at the same time.
     pub(super) async fn stop(&mut self) {
         let stop = |broker: BrokerHandle| spawn_local(async move { broker.stop().await });

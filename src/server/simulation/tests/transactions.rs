@@ -97,11 +97,16 @@ impl TransactionWorkload {
         let wrong = violations(&history);
         assert!(wrong.is_empty(), "{:?}", &wrong[..wrong.len().min(20)]);
         assert_eq!(partially_read(&history), Vec::<Vec<Value>>::new());
+        self.committed()
+    }
+
+    /// Returns the number of transactions that were committed so far.
+    pub(super) fn committed(&self) -> usize {
         let is_committed = |operation: &&Operation| {
             operation.outcome == Outcome::Ok
                 && matches!(&operation.action, Action::Parts(parts, _) if matches!(parts[0], Part::Send { .. }))
         };
-        history.iter().filter(is_committed).count()
+        self.history.borrow().iter().filter(is_committed).count()
     }
 
     fn new_process(&self) -> Process {

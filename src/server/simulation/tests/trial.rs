@@ -405,6 +405,9 @@ async fn run_plan(simulation: Simulation, plan: Plan, duration: Duration) -> Tri
     if !trial.is_single_broker() {
         machines.converge().await;
     }
+    if trial.plan.slowness.is_slow() {
+        assert_writable(&trial).await;
+    }
     verify(&trial).await;
     HealthCheck::new(&simulation, 1).assert_recovery().await;
     machines.refresh().await;
@@ -415,6 +418,26 @@ async fn run_plan(simulation: Simulation, plan: Plan, duration: Duration) -> Tri
         network: simulation.network().fingerprint(),
         operations,
         reach: machines.reach.report(),
+    }
+}
+
+/// Checks that every partition acknowledges a write at the first attempt, or once its leader has
+/// settled. The other checks would also pass without any acknowledged record.
+async fn assert_writable(trial: &Trial) {
+    let client = trial.client("judge");
+    for partition in 0..PARTITIONS {
+        let write = async || {
+            let written = client.produce(
+                trial.topics.risky,
+                partition,
+                &[(None, 0)],
+                trial.now(),
+                None,
+            );
+            matches!(written.await, Ok((0, _)))
+        };
+        let is_written = write().await || write().await;
+        assert!(is_written, "partition {partition} accepts no write");
     }
 }
 
