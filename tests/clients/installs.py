@@ -42,7 +42,7 @@ CORE = ["librdkafka", "java", "durability", "failover", "transactions"]
 # Suites that need a cluster, and suites that talk to a single broker regardless of leadership.
 FOR_CLUSTERS = ["health", "lag-cluster", "failover", "rolling", "membership", "controllers", "share-cluster", "random-requests-cluster"]
 FOR_ONE_BROKER = ["lag", "problems", "operations", "ephemeral", "recovery", "runbooks", "ask", "waits", "importing", "sasl", "tls", "logins", "commands", "console", "tiering",
-                  "tier-stores", "tier-recovery", "hold", "healing", "console-access", "registry", "random-requests"]
+                  "tier-stores", "tier-recovery", "hold", "healing", "slowness", "console-access", "registry", "random-requests"]
 # Checks that assume a single broker, by suite. They are skipped on a cluster.
 CHECKS_FOR_ONE_BROKER = {
     "kcat": ["metadata of the cluster lists this broker as controller"],
@@ -338,6 +338,11 @@ def healing() -> tuple[list[str], dict[str, str]]:
     return with_volumes("healing")
 
 
+def slowness() -> tuple[list[str], dict[str, str]]:
+    debian("strace")
+    return script("slowness")()
+
+
 def problems() -> tuple[list[str], dict[str, str]]:
     minio()
     needs("openssl")
@@ -396,7 +401,7 @@ def connect():
 def upgrade() -> tuple[list[str], dict[str, str]]:
     """Build the previous release from the repository's history. Its binary stays in the cache."""
     binary = CACHE / f"milena-{PREVIOUS_RELEASE}"
-    # A current librdkafka can hang when its group coordinator restarts; see docs/operations/upgrading.md.
+    # Brokers of the previous release can make a current librdkafka hang; see docs/operations/upgrading.md.
     interpreter = python("upgrade-python", ["confluent-kafka==2.8.2"])
     if not binary.exists():
         with tempfile.TemporaryDirectory() as source:
@@ -443,6 +448,7 @@ SUITES = {
     "recovery": script("recovery"),
     "runbooks": lambda: with_volumes("runbooks"),
     "healing": healing,
+    "slowness": slowness,
     "hold": script("hold"),
     "importing": with_jars("importing"),
     "ask": ask,

@@ -1,48 +1,24 @@
 """Limits a broker's memory with a cgroup, and measures its peak."""
 import contextlib
-import pathlib
 import threading
 import time
 from collections.abc import Sequence
 
 import harness
+from harness.cgroups import Cgroup
 
 MIB = 1 << 20
-CGROUPS = pathlib.Path("/sys/fs/cgroup")
 
 
-class MemoryCgroup:
-    """A memory cgroup of version 1 or 2. It is a child of this process's cgroup, so the limits of that one still apply."""
-
+class MemoryCgroup(Cgroup):
     def __init__(self, name: str, limit_bytes: int) -> None:
-        """Create the cgroup. Raises OSError if that is not permitted, or if the memory controller is not delegated."""
-        own = dict(line.split(":", 2)[1:] for line in pathlib.Path("/proc/self/cgroup").read_text().splitlines())
-        if "memory" in own:
-            self.path = CGROUPS / "memory" / own["memory"].lstrip("/") / name
-            limit, swap, self.events = "memory.limit_in_bytes", "memory.swappiness", "memory.oom_control"
-        else:
-            self.path = CGROUPS / own.get("", "").lstrip("/") / name
-            limit, swap, self.events = "memory.max", "memory.swap.max", "memory.events"
-        self.path.mkdir()
-        try:
-            # The mode `r+` creates no file, so this fails in a directory that is not a cgroup.
-            with open(self.path / limit, "r+") as file:
-                file.write(str(limit_bytes))
-            if (self.path / swap).exists():
-                (self.path / swap).write_text("0")
-        except OSError:
-            self.remove()
-            raise
-
-    def launcher(self) -> tuple[str, ...]:
-        """Return a command that enters the cgroup and executes its arguments."""
-        return "sh", "-c", 'echo $$ >"$0" && exec "$@"', str(self.path / "cgroup.procs")
+        super().__init__("memory", name, {"memory.limit_in_bytes": limit_bytes}, {"memory.max": limit_bytes})
+        swap, self.events = ("memory.swappiness", "memory.oom_control") if self.is_version_1 else ("memory.swap.max", "memory.events")
+        if (self.path / swap).exists():
+            (self.path / swap).write_text("0")
 
     def oom_kills(self) -> int:
         return int(dict(line.split() for line in (self.path / self.events).read_text().splitlines())["oom_kill"])
-
-    def remove(self) -> None:
-        self.path.rmdir()
 
 
 class PeakMemory(threading.Thread):
