@@ -620,7 +620,7 @@ fn only_a_large_cluster_has_its_moves_planned_elsewhere() {
     assert!(small.controller.take_move_planning(&request).is_none());
     let mut large = with_topic(4, 2_400, 1);
     let planning = large.controller.take_move_planning(&request).unwrap();
-    // The plan comes from the copy, and its moves are skipped.
+    // The plan comes from the copy, and the moves of a deleted topic count as done.
     let topics = vec![TopicRef::Name("t".to_owned())];
     large.submit(Request::DeleteTopics { topics });
     large.controller.set_planned_moves(Some(planning.run()));
@@ -628,7 +628,7 @@ fn only_a_large_cluster_has_its_moves_planned_elsewhere() {
     large.idle(1);
     let rebalance = large.latest();
     let expected = (ClusterRebalanceState::Completed, 600);
-    assert_eq!((rebalance.state, rebalance.moves_skipped), expected);
+    assert_eq!((rebalance.state, rebalance.moves_done), expected);
 }
 
 #[test]
