@@ -6,6 +6,7 @@
 //! offset, and the file always matches the entries in memory. A file that does not match its
 //! checksum keeps that checksum through all changes, until it is rebuilt.
 
+pub(crate) mod mark;
 pub(crate) mod summary;
 
 use std::io::IoSlice;
@@ -99,6 +100,11 @@ impl AbortedTransaction {
     }
 }
 
+/// Returns the checksum of a file that starts with `entries`.
+pub(crate) fn checksum_of(entries: &[AbortedTransaction]) -> u64 {
+    digest(&encode_all(entries))
+}
+
 fn encode_all(entries: &[AbortedTransaction]) -> Vec<u8> {
     Vec::from_iter(entries.iter().map(AbortedTransaction::encode)).into_flattened()
 }
@@ -166,19 +172,30 @@ impl TransactionIndex {
         Ok(file.and_then(|file| file.checksum.map(|_| file.mismatch().is_none())))
     }
 
-    /// Replaces all entries in place, which needs no space.
+    /// Replaces all entries in place, which needs no space. A missing file appears atomically,
+    /// because readers would accept an empty one.
     pub(crate) fn overwrite(
         disk: &dyn Disk,
         path: &Path,
         entries: &[AbortedTransaction],
     ) -> Result<(), StorageError> {
         let bytes = encode_all(entries);
-        let file = disk.open(path, OpenMode::Create)?;
+        let file = match disk.open(path, OpenMode::Write) {
+            Err(error) if error.is_not_found() => return disk.write_file_atomically(path, &bytes),
+            file => file?,
+        };
         file.write_at(&[IoSlice::new(&bytes)], 0)?;
         file.truncate(bytes.len() as u64)?;
         file.sync_data()?;
         file.set_checksum(digest(&bytes));
         Ok(())
+    }
+
+    /// Makes the file count as corrupt until it is rebuilt.
+    pub(crate) fn invalidate(&self) {
+        if let Some(file) = &self.file {
+            file.set_checksum(u64::MAX);
+        }
     }
 
     fn update_checksum(&mut self) {

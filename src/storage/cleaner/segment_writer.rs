@@ -18,6 +18,7 @@ use crate::segment::names::{FileKind, FileName, Stage};
 use crate::segment::scan::Located;
 use crate::time_index::TimeEntry;
 use crate::transaction_index::AbortedTransaction;
+use crate::transaction_index::mark::Mark;
 use milena_wire::codec::digest;
 use milena_wire::model::{Offset, Timestamp};
 use milena_wire::record::BatchHeader;
@@ -199,6 +200,9 @@ impl SegmentWriter {
             .iter()
             .flat_map(AbortedTransaction::encode)
             .collect();
+        if info.has_aborted {
+            Mark::Here.set(&*self.log);
+        }
         let mut open = vec![(FileKind::Log, Arc::clone(&self.log))];
         for (kind, bytes) in [
             (FileKind::OffsetIndex, &offsets),

@@ -3,6 +3,7 @@
 //! The offset and time indexes of the active segment are left out, because they still change.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use crate::StorageError;
 use crate::disk::{DiskFile, OpenMode};
@@ -13,7 +14,8 @@ use crate::segment::SegmentInfo;
 use crate::segment::names::FileKind;
 use crate::segment::scan::Located;
 use crate::time_index::TimeEntry;
-use crate::transaction_index::{AbortedTransaction, TransactionIndex};
+use crate::transaction_index::mark::Mark;
+use crate::transaction_index::{AbortedTransaction, TransactionIndex, checksum_of};
 use milena_wire::model::{Offset, ProducerId};
 
 use super::LogReader;
@@ -27,6 +29,8 @@ pub(super) struct IndexCheck {
     /// The first offset in this segment of each transaction that has records, and no marker yet.
     open: BTreeMap<ProducerId, Offset>,
     is_wrong: bool,
+    /// The transaction index, and the checksum of the entries under inspection.
+    transaction_index: Option<(Arc<dyn DiskFile>, u64)>,
 }
 
 impl IndexCheck {
@@ -62,10 +66,12 @@ impl IndexCheck {
         }
         let path = reader.shared.path(base, FileKind::TransactionIndex);
         if info.has_aborted {
+            let file = open(FileKind::TransactionIndex)?;
             check.aborted = TransactionIndex::read(disk, &path, base)?.unwrap_or_default();
             check
                 .aborted
                 .retain(|it| active_end.is_none_or(|end| it.last_offset < end));
+            check.transaction_index = Some((file, checksum_of(&check.aborted)));
         }
         check.offsets.reverse();
         check.times.reverse();
@@ -106,6 +112,33 @@ impl IndexCheck {
                 .or_insert(header.base_offset);
         }
         Ok(())
+    }
+
+    /// Gives a confirmed transaction index its checksum and its marks, if an earlier release or a
+    /// copy has left them out. `segment` is the `.log` file. Blocks.
+    pub(super) fn protect(&self, reader: &LogReader, segment: &dyn DiskFile) {
+        let Some((index, checksum)) = self
+            .transaction_index
+            .as_ref()
+            .filter(|_| self.has_passed())
+        else {
+            return;
+        };
+        // The writer sets a checksum with each change, and that one is newer.
+        if index.checksum().is_none() {
+            index.set_checksum(*checksum);
+        }
+        Mark::Here.set(segment);
+        let shared = &reader.shared;
+        let last = shared.view().segments.last().map(|it| it.base_offset);
+        if let Some(Ok(active)) = last.map(|it| {
+            shared
+                .disk
+                .open(&shared.path(it, FileKind::Log), OpenMode::Read)
+        }) && Mark::of(&*active).is_none()
+        {
+            Mark::Earlier.set(&*active);
+        }
     }
 
     /// Whether the batches have confirmed every entry.

@@ -7,11 +7,13 @@ use std::sync::Arc;
 
 use crate::ClosedLog;
 use crate::StorageError;
+use crate::disk::OpenMode;
 use crate::producer_state::batches::replay_batch;
 use crate::recovery::{self, RecoveryContext};
 use crate::segment::names::{FileKind, FileName};
 use crate::segment::scan::BatchScan;
 use crate::transaction_index::TransactionIndex;
+use crate::transaction_index::mark::Mark;
 use milena_wire::model::Offset;
 
 use super::{Log, unless_transient};
@@ -47,7 +49,7 @@ impl Log {
     }
 
     /// Rebuilds the transaction indexes that recovery has written, if they do not match their
-    /// checksums. A power loss causes that too. Also restores those lost since a clean shutdown.
+    /// checksums. A power loss causes that too. Also restores those that are missing.
     pub(super) fn verify_recovered_transaction_indexes(
         &self,
         closed: Option<&ClosedLog>,
@@ -61,6 +63,7 @@ impl Log {
                 self.rebuild_transaction_index(base)?;
             }
         }
+        self.restore_marked_transaction_indexes()?;
         let written = self
             .unflushed_files
             .iter()
@@ -72,6 +75,59 @@ impl Log {
             }
         }
         Ok(())
+    }
+
+    /// Rebuilds the missing index of each segment whose [`Mark`] shows aborts, and adds missing
+    /// marks. Call this after each recovery, which knows only the files that exist.
+    pub(super) fn restore_marked_transaction_indexes(&self) -> Result<(), StorageError> {
+        let shared = &self.shared;
+        let open = |base| {
+            shared
+                .disk
+                .open(&shared.path(base, FileKind::Log), OpenMode::Read)
+        };
+        let Some(last) = shared.view().segments.last().map(|it| it.base_offset) else {
+            return Ok(());
+        };
+        let active = open(last)?;
+        if Mark::of(&*active).is_none() {
+            if !shared.has_aborts() {
+                return Ok(());
+            }
+            Mark::Earlier.set(&*active);
+        }
+        drop(active);
+        let segments = shared.view().segments.to_vec();
+        for segment in segments {
+            let file = open(segment.base_offset)?;
+            if segment.has_aborted {
+                Mark::Here.set(&*file);
+            } else if Mark::of(&*file) == Some(Mark::Here) {
+                self.restore_transaction_index(segment.base_offset)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Rebuilds a missing index. If damage or a full disk prevents that, lookups fail until a later
+    /// rebuild, instead of finding no aborts.
+    fn restore_transaction_index(&self, base_offset: Offset) -> Result<(), StorageError> {
+        self.set_has_aborted(base_offset, true);
+        match self.rebuild_transaction_index(base_offset) {
+            Err(error) if error.is_passing() || matches!(error, StorageError::Corrupt { .. }) => {
+                self.shared.suspects.note(base_offset, &error.to_string());
+                Ok(())
+            }
+            result => result,
+        }
+    }
+
+    fn set_has_aborted(&self, base_offset: Offset, has_aborted: bool) {
+        let mut view = self.shared.view();
+        if let Some(at) = view.segments.position_of(base_offset) {
+            view.segments
+                .change(|all| all[at].has_aborted = has_aborted);
+        }
     }
 
     /// Replays a segment, and replaces its transaction index. If a batch is damaged, the index
@@ -101,6 +157,11 @@ impl Log {
         let path = self.shared.path(base_offset, FileKind::TransactionIndex);
         let disk = &*self.shared.disk;
         let stored = TransactionIndex::read(disk, &path, base_offset);
+        if entries.is_empty() && matches!(stored, Ok(None)) {
+            Mark::Earlier.set(&*file);
+            self.set_has_aborted(base_offset, false);
+            return Ok(());
+        }
         if stored.is_ok_and(|it| it.unwrap_or_default() == entries)
             && TransactionIndex::is_intact(disk, &path)? != Some(false)
         {
@@ -108,13 +169,10 @@ impl Log {
         }
         log::info!("rebuilding {} from its segment", path.display());
         let written = TransactionIndex::overwrite(disk, &path, &entries);
-        let mut view = self.shared.view();
-        view.abort_summaries().invalidate(base_offset);
+        self.shared.view().abort_summaries().invalidate(base_offset);
         written?;
-        if let Some(at) = view.segments.position_of(base_offset) {
-            view.segments.change(|all| all[at].has_aborted = true);
-        }
-        drop(view);
+        Mark::Here.set(&*file);
+        self.set_has_aborted(base_offset, true);
         disk.sync_dir(&self.shared.directory)
     }
 

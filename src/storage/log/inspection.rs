@@ -76,7 +76,12 @@ impl Inspection {
                 }
                 Step::Gap(gap) => self.note(&gap),
                 Step::Pause => return Ok(false),
-                Step::End => return Ok(true),
+                Step::End => {
+                    if let Some(indexes) = self.indexes.as_ref().filter(|_| self.found.is_empty()) {
+                        indexes.protect(&self.reader, &**self.walk.file());
+                    }
+                    return Ok(true);
+                }
             }
         }
     }

@@ -10,6 +10,7 @@ use crate::producer_state::{
     snapshot_path, write_snapshot,
 };
 use crate::segment::names::FileKind;
+use crate::transaction_index::mark::Mark;
 use crate::transaction_index::summary::{self, Summary};
 use crate::transaction_index::{AbortedTransaction, TransactionIndex};
 use milena_wire::model::{LeaderEpoch, Offset, Timestamp};
@@ -159,6 +160,15 @@ impl Log {
     ) -> Result<(), StorageError> {
         let disk = &*self.shared.disk;
         let path = self.shared.path(base_offset, FileKind::TransactionIndex);
+        if self.shared.lacks_transaction_index(base_offset)? {
+            self.shared.view().abort_summaries().invalidate(base_offset);
+            self.rebuild_transaction_index(base_offset)?;
+            if self.shared.lacks_transaction_index(base_offset)? {
+                // The segment is damaged. The rebuild after its repair also finds this abort.
+                return Ok(());
+            }
+        }
+        Mark::Here.set(&*self.shared.handle(base_offset, FileKind::Log)?);
         let mut index = match TransactionIndex::open(disk, path.clone(), base_offset) {
             Err(StorageError::Corrupt { .. }) => {
                 self.rebuild_transaction_index(base_offset)?;

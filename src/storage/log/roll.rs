@@ -10,6 +10,7 @@ use crate::partition_metadata::{PARTITION_METADATA, partition_metadata_to_text};
 use crate::segment::SegmentInfo;
 use crate::segment::names::{FileKind, FileName};
 use crate::time_index::TimeEntry;
+use crate::transaction_index::mark::Mark;
 use crate::{StorageError, segment_times};
 use milena_wire::model::{Offset, Timestamp};
 
@@ -136,6 +137,9 @@ impl Log {
                 log.path(),
                 "a new segment's file is not empty",
             ));
+        }
+        if shared.has_aborts() {
+            Mark::Earlier.set(&*log);
         }
         open(FileKind::OffsetIndex, OpenMode::Truncate)?;
         open(FileKind::TimeIndex, OpenMode::Truncate)?;

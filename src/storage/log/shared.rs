@@ -64,6 +64,26 @@ impl SharedLog {
             .join(FileName::live(segment, kind).to_string())
     }
 
+    /// Whether any segment has a transaction index.
+    pub(super) fn has_aborts(&self) -> bool {
+        self.view().segments.next_with_aborted(0).is_some()
+    }
+
+    /// Whether a segment should have a transaction index, but has none.
+    pub(super) fn lacks_transaction_index(&self, segment: Offset) -> Result<bool, StorageError> {
+        let is_expected = || {
+            let view = self.view();
+            let at = view.segments.position_of(segment);
+            at.is_some_and(|at| view.segments[at].has_aborted)
+        };
+        // A deletion removes the segment from the view before it renames the files.
+        Ok(is_expected()
+            && !self
+                .disk
+                .exists(&self.path(segment, FileKind::TransactionIndex))?
+            && is_expected())
+    }
+
     /// Opens a segment for searching within one of its intact ranges.
     pub(super) fn search(
         &self,

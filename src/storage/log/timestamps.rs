@@ -176,7 +176,17 @@ impl LogReader {
         let name = FileName::live(base_offset, kind).to_string();
         let path = self.shared.directory.join(name);
         let Some(pinned) = self.shared.handles.pinned(base_offset, kind) else {
-            return TransactionIndex::open(&*self.shared.disk, path, base_offset);
+            let disk = &*self.shared.disk;
+            let index = TransactionIndex::open(disk, path.clone(), base_offset)?;
+            if index.file().is_some() || !self.shared.lacks_transaction_index(base_offset)? {
+                return Ok(index);
+            }
+            // The directory of a deleted or moved log has been renamed.
+            return Err(if disk.exists(&self.shared.directory)? {
+                StorageError::corrupt(&path, "it is missing")
+            } else {
+                StorageError::NotFound { path }
+            });
         };
         let length = usize::try_from(pinned.length()?).unwrap_or(usize::MAX);
         // The size needs no limit: this process wrote the file from entries held in memory.

@@ -207,6 +207,7 @@ impl Log {
         self.shared.disk.sync_dir(&self.shared.directory)?;
         self.generation += 1;
         self.reload(offset, now)?;
+        self.restore_marked_transaction_indexes()?;
         // Make the deletion of producer snapshots above the new end durable.
         self.shared.disk.sync_dir(&self.shared.directory)?;
         self.directory_dirty = true;

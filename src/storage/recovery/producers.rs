@@ -9,6 +9,7 @@ use crate::producer_state::{ProducerShare, ProducerStates, load_newest_of, snaps
 use crate::segment::SegmentInfo;
 use crate::segment::names::{FileKind, FileName};
 use crate::segment::search::SegmentSearch;
+use crate::transaction_index::mark::Mark;
 use crate::transaction_index::{AbortedTransaction, TransactionIndex};
 use milena_wire::model::{Offset, Timestamp};
 
@@ -121,7 +122,11 @@ fn replay(
         let Some(begins) = found.begins.filter(|_| has_index) else {
             continue;
         };
-        if begins < range.snapshot_max {
+        if !segment.has_aborted && from > segment.base_offset && is_marked(context, segment)? {
+            // The index was lost, and may have had earlier entries. The log rebuilds it.
+            write_aborted(context, segment, begins, &found.aborted)?.invalidate();
+            range.rewritten.push(index_name(segment));
+        } else if begins < range.snapshot_max {
             rewrite_flushed(context, segment, begins, &found.aborted)?;
         } else {
             write_aborted(context, segment, begins, &found.aborted)?;
@@ -129,6 +134,11 @@ fn replay(
         }
     }
     Ok(replayed)
+}
+
+fn is_marked(context: &RecoveryContext<'_>, segment: &SegmentInfo) -> Result<bool, StorageError> {
+    let path = context.path(segment.base_offset, FileKind::Log);
+    Ok(Mark::of(&*context.disk.open(&path, OpenMode::Read)?) == Some(Mark::Here))
 }
 
 /// The result of replaying one segment.

@@ -101,3 +101,98 @@ fn a_flipped_bit_is_detected_after_further_aborts() {
     abort(&mut fixture, 201..202);
     assert_eq!(first().unwrap()[0].producer_id, ProducerId(0));
 }
+
+/// Producer 0 has aborted offset 0, on a disk that keeps attributes.
+fn with_one_abort() -> (SeededDisk, Fixture) {
+    let disk = SeededDisk::new(1);
+    let mut fixture = fixture_on(Arc::new(disk.clone()));
+    abort(&mut fixture, 0..1);
+    (disk, fixture)
+}
+
+fn crash(fixture: &mut Fixture, disk: &SeededDisk) {
+    let input = RecoveryInput {
+        recovery_point: fixture.log.recovery_point(),
+        ..RecoveryInput::unknown()
+    };
+    let config = Arc::clone(&fixture.config);
+    let opened = Log::open(Arc::new(disk.clone()), directory(), config, &input, NOW);
+    fixture.log = opened.unwrap().0;
+}
+
+fn roll(fixture: &mut Fixture) {
+    fixture.log.roll(NOW).unwrap();
+    fixture.write(&["a"]);
+    fixture.write(&["b"]);
+    fixture.flush();
+}
+
+fn scrub(fixture: &Fixture) {
+    let mut inspection = fixture.log.reader().inspect(Offset::ZERO).unwrap().unwrap();
+    while !inspection.step().unwrap() {}
+    inspection.conclude();
+}
+
+/// Returns the number of aborted transactions, or `None` if an index is corrupt.
+fn abort_count(fixture: &Fixture) -> Option<usize> {
+    let end = fixture.log.log_end_offset();
+    match fixture.log.reader().aborted_transactions(Offset::ZERO, end) {
+        Err(StorageError::Corrupt { .. }) => None,
+        found => Some(found.unwrap().len()),
+    }
+}
+
+#[test]
+fn a_removed_index_fails_lookups_until_an_abort_or_a_scrub_rebuilds_it() {
+    let (disk, mut fixture) = with_one_abort();
+    disk.remove_file(&path(INDEX)).unwrap();
+    abort(&mut fixture, 1..2);
+    assert_eq!(abort_count(&fixture), Some(2));
+    disk.remove_file(&path(INDEX)).unwrap();
+    assert_eq!(abort_count(&fixture), None);
+    scrub(&fixture);
+    fixture.log.rebuild_indexes().unwrap();
+    assert_eq!(abort_count(&fixture), Some(2));
+}
+
+#[test]
+fn a_recovery_and_a_truncation_restore_the_index_of_a_closed_segment() {
+    let (disk, mut fixture) = with_one_abort();
+    roll(&mut fixture);
+    roll(&mut fixture);
+    disk.remove_file(&path(INDEX)).unwrap();
+    crash(&mut fixture, &disk);
+    assert_eq!(abort_count(&fixture), Some(1));
+    disk.remove_file(&path(INDEX)).unwrap();
+    fixture.log.truncate_to(Offset(5), NOW).unwrap();
+    assert_eq!(abort_count(&fixture), Some(1));
+}
+
+#[test]
+fn a_recovery_restores_the_entries_before_its_producer_snapshot() {
+    let (disk, mut fixture) = with_one_abort();
+    fixture.log.close().unwrap();
+    crash(&mut fixture, &disk);
+    abort(&mut fixture, 1..2);
+    disk.remove_file(&path(INDEX)).unwrap();
+    crash(&mut fixture, &disk);
+    assert_eq!(abort_count(&fixture), Some(2));
+}
+
+#[test]
+fn a_scrub_gives_an_index_without_a_checksum_one() {
+    let (disk, mut fixture) = with_one_abort();
+    roll(&mut fixture);
+    // A copy has no attributes.
+    let disk = disk.copy(|_| true);
+    crash(&mut fixture, &disk);
+    assert_eq!(
+        TransactionIndex::is_intact(&disk, &path(INDEX)).unwrap(),
+        None
+    );
+    scrub(&fixture);
+    assert_eq!(abort_count(&fixture), Some(1));
+    disk.flip_bit(&path(INDEX), 9, 0);
+    crash(&mut fixture, &disk);
+    assert_eq!(abort_count(&fixture), None);
+}
