@@ -112,15 +112,15 @@ pub(crate) fn read_editable(
     Ok(Some(file.bytes))
 }
 
+/// Returns the correct content of a file that has one flipped bit.
+pub(crate) fn corrected(disk: &dyn Disk, path: &Path) -> Option<Vec<u8>> {
+    let mut file = CheckedFile::read(disk, path, CORRECTED_BYTES_MAX).ok()??;
+    (file.mismatch().is_some() && file.correct_bit()).then_some(file.bytes)
+}
+
 /// Replaces a file that has one flipped bit with its correct content.
 pub(crate) fn restore_bit(disk: &dyn Disk, path: &Path) -> Result<(), StorageError> {
-    if let Ok(Some(mut file)) = CheckedFile::read(disk, path, CORRECTED_BYTES_MAX)
-        && file.mismatch().is_some()
-        && file.correct_bit()
-    {
-        disk.write_file_atomically(path, &file.bytes)?;
-    }
-    Ok(())
+    corrected(disk, path).map_or(Ok(()), |bytes| disk.write_file_atomically(path, &bytes))
 }
 
 /// Converts the result of a read into text.

@@ -13,7 +13,7 @@ use crate::checkpoints::starts_of_epochs;
 use crate::disk::Disk;
 use crate::own_file::OwnFile;
 use crate::partition_metadata::read_partition_metadata;
-use crate::{Checkpoints, StorageError, checkpoint_topics};
+use crate::{Checkpoints, StorageError, checked_file, checkpoint_topics};
 use milena_wire::CollectTree as _;
 use milena_wire::model::{Offset, TopicId, TopicPartition};
 
@@ -59,8 +59,8 @@ pub fn remove(disk: &dyn Disk, directory: &Path) -> Result<(), StorageError> {
     disk.sync_dir(directory)
 }
 
-/// Raises the offsets in `checkpoints` to those of the file. If that is damaged, the leader epochs
-/// of the partitions stand in, as they do for a damaged checkpoint.
+/// Raises the offsets in `checkpoints` to those of the file. One flipped bit is corrected. After
+/// other damage, the leader epochs of the partitions stand in, as they do for a damaged checkpoint.
 pub fn apply(
     disk: &dyn Disk,
     directory: &Path,
@@ -71,8 +71,14 @@ pub fn apply(
         Ok(None) => return Ok(()),
         Ok(Some(starts)) => of_current_topics(disk, directory, starts),
         Err(error @ StorageError::Corrupt { .. }) => {
-            log::warn!("{error}; it is rebuilt from the logs, and no record is lost");
-            starts_of_epochs(disk, directory)?
+            let bytes = checked_file::corrected(disk, &OwnFile::LogStarts.path(directory));
+            if let Some(starts) = bytes.and_then(|it| parse(str::from_utf8(&it).ok()?).ok()) {
+                log::warn!("{error}; one flipped bit was corrected");
+                of_current_topics(disk, directory, starts)
+            } else {
+                log::warn!("{error}; it is rebuilt from the logs, and no record is lost");
+                starts_of_epochs(disk, directory)?
+            }
         }
         Err(error) => return Err(error),
     };
@@ -110,13 +116,13 @@ fn of_current_topics(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::disk::MemoryDisk;
+    use crate::disk::seeded::SeededDisk;
 
     #[test]
-    fn an_entry_only_raises_the_start_of_its_own_topic() {
+    fn an_entry_only_raises_the_start_of_its_own_topic_even_with_a_flipped_bit() {
         const ID: &str = "AQEBAQEBAQEBAQEBAQEBAQ";
         const OTHER: &str = "AgICAgICAgICAgICAgICAg";
-        let disk = MemoryDisk::new();
+        let disk = SeededDisk::new(1);
         let directory = Path::new("/logs");
         disk.create_dir_all(directory).unwrap();
         for (file, text) in [
@@ -132,11 +138,14 @@ mod tests {
             file.write(&disk, directory, text.as_bytes()).unwrap();
         }
         let entry = |index, offset| (TopicPartition::new("t", index), Offset(offset));
-        let mut checkpoints = Checkpoints {
-            log_starts: [entry(1, 9)].into(),
-            ..Checkpoints::default()
-        };
-        apply(&disk, directory, &mut checkpoints).unwrap();
-        assert_eq!(checkpoints.log_starts, [entry(0, 7), entry(1, 9)].into());
+        for _ in 0..2 {
+            let mut checkpoints = Checkpoints {
+                log_starts: [entry(1, 9)].into(),
+                ..Checkpoints::default()
+            };
+            apply(&disk, directory, &mut checkpoints).unwrap();
+            assert_eq!(checkpoints.log_starts, [entry(0, 7), entry(1, 9)].into());
+            assert!(disk.flip_bit(&OwnFile::LogStarts.path(directory), 8, 3));
+        }
     }
 }

@@ -63,7 +63,7 @@ impl Reserve {
 
     /// Releases a small part, because another program may take what the caller does not need.
     /// Returns `false` if nothing is left.
-    pub(crate) fn release_some(&self, disk: &dyn Disk) -> bool {
+    pub fn release_some(&self, disk: &dyn Disk) -> bool {
         let shorten = || {
             let file = disk.open(&self.files[0], OpenMode::Write).ok()?;
             let length = file.length().ok()?.checked_sub(STEP_BYTES as u64)?;

@@ -19,7 +19,7 @@ const DEFAULT_BYTES_MAX: u64 = 128 << 20;
 /// The floor of free inodes is the same part, up to this number.
 const INODES_MAX: u64 = 256;
 /// Coordinators leave at most this much, which is for the metadata log.
-pub(super) const LAST_BYTES_MAX: u64 = 256 << 10;
+const LAST_BYTES_MAX: u64 = 256 << 10;
 /// Other programs write too, so even a large disk is measured after this many bytes.
 const CREDIT_MAX: u64 = 64 << 20;
 /// The estimate for the blocks that a write takes besides its batches.
@@ -55,6 +55,19 @@ impl Level {
                     .saturating_mul(quarters)
                     .saturating_add(bytes)
                 && self.inodes.is_none_or(has_inodes)
+    }
+
+    /// Returns the level at which producers stop, or this one if it is lower.
+    pub(super) fn when_full(mut self) -> Level {
+        if self.floor > 0 {
+            self.bytes.free = self.bytes.free.min(self.floor);
+        }
+        self
+    }
+
+    /// Returns how much of a segment may be copied in order to free the rest.
+    pub(super) fn copied_bytes_max(&self) -> u64 {
+        self.bytes.free.saturating_sub(LAST_BYTES_MAX) / 2
     }
 
     /// Whether a copy of `bytes` fits without stopping producers.
@@ -164,6 +177,23 @@ impl FreeSpace {
                 .fill(&*self.disk)
                 .is_err()
         {
+            self.has_reserve.store(false, Relaxed);
+        }
+    }
+
+    /// Runs a small write that belongs to a deletion. While it lacks space, frees more of the
+    /// reserve and repeats it. Blocks.
+    pub(crate) fn with_reserve(
+        &self,
+        write: &dyn Fn() -> Result<(), StorageError>,
+    ) -> Result<(), StorageError> {
+        loop {
+            let written = write();
+            if !written.as_ref().is_err_and(StorageError::is_out_of_space)
+                || !Reserve::of_log_dir(&self.path, 0).release_some(&*self.disk)
+            {
+                return written;
+            }
             self.has_reserve.store(false, Relaxed);
         }
     }

@@ -9,7 +9,6 @@ use actix::prelude::*;
 use tokio::sync::oneshot;
 
 use super::device::Device;
-use super::free_space::LAST_BYTES_MAX;
 use super::lifecycle::unlink_later;
 use super::messages::FromLog;
 use super::tiering::LocalRetention;
@@ -153,12 +152,14 @@ impl Deletion {
         if self.urgency == Urgency::None || !deleted.is_empty() {
             return Ok(deleted);
         }
-        log.expire_batches(self.now, self.high_watermark, expiry)?;
+        let level = self.device.space().measure()?;
+        // The full disk may be a follower's, whose floor is assumed to be the same.
+        let free_bytes = level.when_full().copied_bytes_max();
+        log.expire_batches(self.now, self.high_watermark, expiry, free_bytes)?;
         let Urgency::Trim { checkpointed } = self.urgency else {
             return Ok(deleted);
         };
-        let level = self.device.space().measure()?;
-        let free_bytes = level.bytes.free.saturating_sub(LAST_BYTES_MAX) / 2;
+        let free_bytes = level.copied_bytes_max();
         log.trim(self.now, checkpointed.min(self.high_watermark), free_bytes)
     }
 }

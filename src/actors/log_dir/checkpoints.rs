@@ -122,10 +122,12 @@ impl OpenLogs {
         let retried = names.clone();
         let logs = Arc::clone(self);
         let write = move || {
-            if !logs.write_log_starts(&names)? {
-                logs.write_checkpoints(false)?;
-            }
-            Ok(())
+            logs.device().space().with_reserve(&|| {
+                if !logs.write_log_starts(&names)? {
+                    logs.write_checkpoints(false)?;
+                }
+                Ok(())
+            })
         };
         let written = self.device().run(write).await;
         written.inspect_err(|_| lock(&self.moved_starts).extend(retried))
@@ -168,7 +170,9 @@ impl OpenLogs {
         if has_changed {
             self.refuse_if_offline()?;
             *written_starts = None;
-            log_starts::write(device.disk().as_ref(), device.path(), &starts)?;
+            let write = || log_starts::write(device.disk().as_ref(), device.path(), &starts);
+            // Retrying here avoids the larger write of all checkpoints.
+            device.space().with_reserve(&write)?;
             *written_starts = Some(starts);
         }
         Ok(true)

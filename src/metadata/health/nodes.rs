@@ -156,7 +156,7 @@ fn directory_problem(broker: BrokerId, directory: &DirectoryStatus) -> Option<Pr
             Severity::Critical,
             Kind::DiskFull,
             format!("is full and rejects writes{}", directory.forecast),
-            "shorten the retention, delete records or topics, or enlarge the disk; if it has more space than milena.disk.free.bytes.min, check its inodes and the broker's log",
+            "shorten the retention, delete records or topics, or enlarge the disk; if that frees nothing, delete more, because a segment is freed only when little of it remains; if the disk has more space than milena.disk.free.bytes.min, check its inodes and the broker's log",
         ),
         DirectoryState::Online => {
             let is_close = directory.forecast.is_filling

@@ -48,31 +48,48 @@ impl Log {
     }
 
     /// Advances the log start offset past the committed batches of the oldest segment that exceed
-    /// the topic's retention.
+    /// the topic's retention, if [`Self::trim`] can then free them with `free_bytes`.
     #[doc(hidden)]
     pub fn expire_batches(
         &mut self,
         now: Timestamp,
         high_watermark: Offset,
         expiry: Expiry,
+        free_bytes: u64,
     ) -> Result<(), StorageError> {
         let retention = self.retention(expiry);
         let excess = retention
             .bytes
             .map_or(0, |max| self.size().saturating_sub(max));
-        if excess == 0 && retention.ms.is_none() {
+        if self.config.compacts || excess == 0 && retention.ms.is_none() {
             return Ok(());
         }
         let Some((search, first)) = self.first_retained()? else {
             return Ok(());
         };
         let expired = 0..retention.ms.map_or(0, |ms| now.0.saturating_sub(ms));
+        let size = search.info.size;
+        let frees_space = |position: u64| {
+            self.is_worth_trimming(size, position)
+                && size.saturating_sub(position) <= free_bytes.min(COPIED_BYTES_MAX)
+        };
+        // One call may not reach the last batch that is due, so the indexes predict its position.
+        let mut due = excess;
+        if retention.ms.is_some() {
+            due = due.max(self.position_of_time(&search, Timestamp(expired.end))?);
+        }
+        if !frees_space(due) {
+            return Ok(());
+        }
         let mut scan = search.scan(first.position);
         let mut start = self.log_start_offset();
         let mut batch = scan.next()?;
         for _ in 0..EXPIRED_BATCHES_MAX {
             let is_due =
                 |it: &Located| it.end() <= excess || expired.contains(&it.header.max_timestamp.0);
+            if batch.is_some_and(|it| !is_due(&it) && !frees_space(it.position)) {
+                return Ok(());
+            }
             let Some(end) = batch.filter(is_due).map(|it| it.header.next_offset()) else {
                 break;
             };
@@ -87,6 +104,28 @@ impl Log {
         }
         self.advance_log_start_offset(start);
         Ok(())
+    }
+
+    /// Returns the position in the oldest segment of the first batch that reaches `time`.
+    fn position_of_time(
+        &self,
+        search: &SegmentSearch,
+        time: Timestamp,
+    ) -> Result<u64, StorageError> {
+        let found = self.reader().offset_for_timestamp(time)?;
+        let Some(found) = found.filter(|it| it.offset < self.end_of_first()) else {
+            return Ok(search.info.size);
+        };
+        let batch = search.batch_reaching(found.offset)?;
+        Ok(batch.map_or(search.info.size, |it| it.position))
+    }
+
+    /// Whether the bytes before `position` are most of a segment of `size` bytes.
+    fn is_worth_trimming(&self, size: u64, position: u64) -> bool {
+        position
+            >= size
+                .saturating_sub(position)
+                .max(self.config.index_interval_bytes)
     }
 
     fn end_of_first(&self) -> Offset {
@@ -114,7 +153,7 @@ impl Log {
             return Ok(Vec::new());
         };
         let retained = search.info.size - first.position;
-        if first.position < retained.max(self.config.index_interval_bytes) {
+        if !self.is_worth_trimming(search.info.size, first.position) {
             return Ok(Vec::new());
         }
         let end = self.end_of_first();

@@ -12,6 +12,7 @@ use milena_storage::disk::MemoryDisk;
 use milena_storage::disk::counting::CountingDisk;
 use milena_storage::disk::seeded::SeededDisk;
 use milena_storage::log_starts;
+use milena_storage::reserve::Reserve;
 use milena_wire::model::{Offset, TopicPartition};
 
 const FILES: [&str; 3] = [
@@ -119,4 +120,23 @@ async fn a_deletion_survives_crashes_and_a_clean_stop_leaves_it_in_kafkas_checkp
     assert!(!log_starts::exists(&disk, directory).unwrap());
     let starts = read_offsets(&disk, &directory.join(LOG_START_CHECKPOINT)).unwrap();
     assert_eq!(starts[&TopicPartition::new("t", 0)], Offset(4));
+}
+
+#[actix::test]
+async fn deletions_on_a_disk_without_space_use_the_reserve_and_survive_a_crash() {
+    tokio::time::pause();
+    let disk = SeededDisk::new(1);
+    let topics = topic("t", 1, &[]);
+    let fixture = Fixture::start(Arc::new(disk.clone()), &topics).await;
+    write_and_delete(&fixture, 1, 1).await;
+    fixture.write(1, "c").await.unwrap();
+    fixture.write(1, "d").await.unwrap();
+    let reserve = Reserve::of_log_dir(Path::new(DIRECTORY), 1 << 20);
+    reserve.fill(&disk).unwrap();
+    for before in [2, 3] {
+        disk.limit_space(Some(0));
+        fixture.delete_records(1, before).await.unwrap().unwrap();
+    }
+    let fixture = Fixture::start(Arc::new(disk.copy(|_| true)), &topics).await;
+    assert_eq!(fixture.log_start(1).await, 3);
 }
