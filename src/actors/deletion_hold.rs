@@ -9,13 +9,13 @@ use tokio::sync::watch;
 
 use crate::control_plane::MetadataChanged;
 use crate::runtime::clock::Clock;
+use crate::runtime::majority_time::MajorityTime;
 use milena_metadata::deletion_hold::{HOLD, stored};
 use milena_metadata::{ConfigTables, EffectiveConfig};
 use milena_settings::key;
 use milena_wire::model::Timestamp;
 
-/// Two wall clocks agree if they differ by at most this much.
-pub const CLOCK_TOLERANCE_MS: u64 = 60_000;
+pub use crate::runtime::majority_time::CLOCK_TOLERANCE_MS;
 
 /// The evidence that a node's wall clock is right.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -47,12 +47,12 @@ impl State {
 
 /// The hold as one node enforces it. Clones share it. The default is never held.
 #[derive(Debug, Clone, Default)]
-pub struct DeletionHold(watch::Sender<State>);
+pub struct DeletionHold(watch::Sender<State>, MajorityTime);
 
 impl DeletionHold {
     /// Creates the hold of a node that starts with this configuration.
     pub fn at_start(tables: &ConfigTables, is_alone: bool) -> DeletionHold {
-        DeletionHold(watch::Sender::new(State {
+        let state = State {
             clock: if is_alone {
                 ClockTrust::Always
             } else {
@@ -62,7 +62,13 @@ impl DeletionHold {
             is_requested: file_value(tables),
             is_set: false,
             is_since_start: true,
-        }))
+        };
+        DeletionHold(watch::Sender::new(state), MajorityTime::default())
+    }
+
+    /// Returns the time that keeps new records from expiring early.
+    pub fn majority_time(&self) -> &MajorityTime {
+        &self.1
     }
 
     pub fn is_held(&self) -> bool {

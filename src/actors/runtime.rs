@@ -11,6 +11,7 @@ pub mod connection;
 pub(crate) mod deadline_timer;
 pub mod disk_threads;
 pub mod gather;
+pub mod majority_time;
 pub mod panic_watch;
 pub mod placement;
 pub mod probe;

@@ -23,6 +23,7 @@ use milena_actors::partition::host::PartitionRouter;
 use milena_actors::partition::settings::SettingsSource;
 use milena_actors::runtime::alarm::Alarm;
 use milena_actors::runtime::clock::Clock;
+use milena_actors::runtime::majority_time::MajorityTime;
 use milena_actors::runtime::compute_threads::ComputeThreads;
 use milena_metadata::{CompressionType, Image, PartitionImage, TopicImage, TopicSettings};
 use milena_net::WaitingBytes;
@@ -99,6 +100,7 @@ pub struct DataPath {
     /// Routes messages to partitions.
     pub router: PartitionRouter,
     pub clock: Clock,
+    pub majority_time: MajorityTime,
     /// The timer for delayed fetches and throttled connections.
     pub alarm: Alarm,
     pub limits: DataLimits,
@@ -148,6 +150,7 @@ impl DataPath {
             router,
             alarm: Alarm::new(clock),
             clock,
+            majority_time: MajorityTime::default(),
             limits,
             settings,
             rules: RefCell::default(),
@@ -209,7 +212,7 @@ impl DataPath {
             settings,
             self.limits.decompressed_bytes_max,
             api_version >= 7,
-            self.clock.wall(),
+            self.majority_time.stamp(self.clock),
         )
     }
 }

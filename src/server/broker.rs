@@ -554,6 +554,7 @@ impl Running {
             broker: config.node.id,
             router: self.router.clone(),
             clock: world.clock,
+            majority_time: self.disks.hold.majority_time().clone(),
             limits: connection_acceptor::data_limits(config),
             settings,
             shutdown: self.shutdown.clone(),

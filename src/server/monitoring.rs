@@ -182,6 +182,13 @@ impl Monitoring {
         monitoring
     }
 
+    /// Asks the running brokers for the time, before this one may lead. Waits at most a second.
+    pub(crate) async fn learn_majority_time(&self) {
+        if let Some(view) = self.reporter.view.load_full() {
+            clock_watch::learn_majority_time(&self.reporter, &view).await;
+        }
+    }
+
     /// Starts reporting on the assembled broker, and measuring the lag of its `groups`. Without an
     /// HTTP endpoint or a console, the measurement and the history start with the first report.
     pub(crate) fn watch(

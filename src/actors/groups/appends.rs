@@ -38,7 +38,7 @@ impl GroupShardActor {
         }
         let transaction = step.transaction;
         self.appends
-            .push(step, &encoded, transaction, self.context.clock.wall());
+            .push(step, &encoded, transaction, self.context.now().wall);
         self.append_next(ctx);
     }
 

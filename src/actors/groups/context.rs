@@ -112,7 +112,7 @@ impl GroupContext {
     pub(super) fn now(&self) -> Now {
         Now {
             moment: self.clock.now(),
-            wall: self.clock.wall(),
+            wall: self.settings.hold.majority_time().stamp(self.clock),
         }
     }
 

@@ -25,6 +25,7 @@ use milena_actors::mover::Mover;
 use milena_actors::partition::host::PartitionRouter;
 use milena_actors::partition::settings::SettingsSource;
 use milena_actors::runtime::clock::Clock;
+use milena_actors::runtime::majority_time::MajorityTime;
 use milena_actors::runtime::compute_threads::ComputeThreads;
 use milena_actors::runtime::connection::{ConnectionActor, Opening};
 use milena_actors::runtime::panic_watch::{OnPanic, PanicWatch};
@@ -98,6 +99,7 @@ pub(super) struct AcceptorParts {
     pub(super) registry: Option<Arc<RegistryLink>>,
     pub(super) shares: ShareDelivery,
     pub(super) clock: Clock,
+    pub(super) majority_time: MajorityTime,
     pub(super) limits: DataLimits,
     pub(super) settings: SettingsSource,
     pub(super) sessions_max: usize,
@@ -312,6 +314,7 @@ fn data_path(parts: &AcceptorParts, thread: usize) -> DataPath {
     data.growth = parts.growth.clone();
     data.cold_reads = parts.cold_reads.clone();
     data.producers = Arc::clone(&parts.producer_memory);
+    data.majority_time = parts.majority_time.clone();
     data.thread = thread;
     data.loads = parts.loads.clone();
     data.compute = parts.compute.clone();

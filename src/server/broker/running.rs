@@ -314,6 +314,7 @@ impl Running {
             registry: self.sites.registry_link.clone(),
             shares: self.shares.clone(),
             clock,
+            majority_time: self.disks.hold.majority_time().clone(),
             limits: connection_acceptor::data_limits(config),
             settings,
             sessions_max: config.limits.fetch_sessions_max,

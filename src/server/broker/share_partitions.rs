@@ -42,6 +42,7 @@ impl ShareHosts {
         let tables = config.tables();
         let file = EffectiveConfig::of_file(&tables);
         let clock = world.clock;
+        let time = disks.hold.majority_time().clone();
         let limits = data_limits(config);
         let metrics = environment.metrics.clone();
         let parts = ShareParts {
@@ -58,7 +59,8 @@ impl ShareHosts {
                 file.millis(key!("request.timeout.ms")),
             ),
             produce_rules: Arc::new(move |settings| {
-                produce_rules(settings, limits.decompressed_bytes_max, true, clock.wall())
+                let now = time.stamp(clock);
+                produce_rules(settings, limits.decompressed_bytes_max, true, now)
             }),
             metrics: metrics.shares.clone(),
             on_panic: Arc::new(move |_| metrics.actor_panicked("share-partition")),

@@ -162,6 +162,7 @@ pub(super) async fn enter(
         hold_stored.await?;
         if let Some(heartbeats) = &running.quorum.heartbeats {
             running.quorum.wait_for_vote().await;
+            running.monitoring.learn_majority_time().await;
             let lease = Arc::clone(running.router.lease());
             heartbeats.begin(Arc::clone(&running.image), broker, epoch, lease);
             let unfenced =

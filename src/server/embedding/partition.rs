@@ -23,6 +23,7 @@ use milena_actors::partition::messages::{Append, GetView, PartitionKey, PlannedR
 use milena_actors::partition::settings::SettingsSource;
 use milena_actors::runtime::clock::Clock;
 use milena_actors::runtime::gather::{Slot, gather};
+use milena_actors::runtime::majority_time::MajorityTime;
 use milena_api::data_path::{DataLimits, produce_rules};
 use milena_metadata::internal_topics::is_owned_by_registry;
 use milena_metadata::{Image, TopicImage, TopicSettings};
@@ -41,6 +42,7 @@ pub(crate) struct PartitionContext {
     pub(crate) broker: BrokerId,
     pub(crate) router: PartitionRouter,
     pub(crate) clock: Clock,
+    pub(crate) majority_time: MajorityTime,
     pub(crate) limits: DataLimits,
     pub(crate) settings: SettingsSource,
     pub(crate) shutdown: Shutdown,
@@ -215,7 +217,7 @@ impl PartitionHandle {
 
     /// Returns the current time for record timestamps.
     pub(super) fn now(&self) -> Timestamp {
-        self.context.clock.wall()
+        self.context.majority_time.stamp(self.context.clock)
     }
 
     /// Returns the partition's key if this broker leads it.
@@ -285,7 +287,7 @@ impl PartitionHandle {
             &settings,
             self.context.limits.decompressed_bytes_max,
             true,
-            self.context.clock.wall(),
+            self.now(),
         );
         let limit = settings.record_bytes_max();
         let mut scratch = Scratch::with_window_limit(self.context.limits.buffer_bytes_max);

@@ -1,4 +1,5 @@
 //! Compares the broker's wall clock with those of other brokers, and so permits deletion by age.
+//! It also supplies the majority's time, which records get if the clock is behind.
 //!
 //! Invariant: after a start or a jump, the clock is trusted only if a majority of the compared
 //! clocks agrees with it, or if there is no other clock.
@@ -45,6 +46,47 @@ fn compare(own: Timestamp, others: &[Option<Timestamp>]) -> Comparison {
     }
 }
 
+/// Returns the median of all clocks. Two have none, so an earlier result stays if one `is_known`.
+/// Otherwise the later clock counts, with which nothing expires early.
+fn median(own: Timestamp, others: &[Option<Timestamp>], is_known: bool) -> Option<Timestamp> {
+    let mut times = Vec::from_iter(others.iter().flatten().copied().chain([own]));
+    times.sort_unstable();
+    (times.len() > 2 || !is_known).then(|| times[times.len() / 2])
+}
+
+/// Compares the clock that has `origin` with those of other brokers, and sets the majority's time.
+async fn compare_with_peers(
+    reporter: &Reporter,
+    view: &BrokerView,
+    origin: Timestamp,
+) -> Comparison {
+    let mut peers = view.other_brokers();
+    peers.truncate(PEERS_MAX);
+    let statuses = reporter.statuses(peers, None).await.unwrap_or_default();
+    let times = Vec::from_iter(statuses.values().map(|it| it.time));
+    let own = view.clock.wall_from(origin);
+    let comparison = compare(own, &times);
+    let majority = view.hold.majority_time();
+    let right = match comparison {
+        Comparison::Agrees => Some(own),
+        Comparison::Differs(_) => median(own, &times, majority.is_known()),
+        Comparison::NoResponse => None,
+    };
+    if let Some(right) = right {
+        let origin = origin.0.saturating_add(right.0.saturating_sub(own.0));
+        majority.set(Some(Timestamp(origin)), view.clock);
+    }
+    comparison
+}
+
+/// Sets the majority's time during a start. [`run`] tries again if no broker responds.
+pub(super) async fn learn_majority_time(reporter: &Reporter, view: &BrokerView) {
+    if !view.other_brokers().is_empty() {
+        let comparison = compare_with_peers(reporter, view, view.clock.origin());
+        let _ = tokio::time::timeout(INTERVAL, comparison).await;
+    }
+}
+
 /// Runs until the future is dropped.
 pub(super) async fn run(reporter: Reporter, view: Arc<BrokerView>) {
     let clock = view.clock;
@@ -54,10 +96,11 @@ pub(super) async fn run(reporter: Reporter, view: Arc<BrokerView>) {
     let mut rejected_origin: Option<Timestamp> = None;
     loop {
         tokio::time::sleep(INTERVAL).await;
+        view.hold.majority_time().refresh(clock);
         let is_trusted = view.hold.confirmed_time(clock).is_some();
         let is_serving = view.is_broker && reporter.health.stage() == Stage::Serving;
-        let mut peers = view.other_brokers();
-        if is_trusted || !is_serving || !peers.is_empty() || view.lease.is_expired() {
+        let has_peers = !view.other_brokers().is_empty();
+        if is_trusted || !is_serving || has_peers || view.lease.is_expired() {
             alone_since = clock.now();
         }
         if is_trusted {
@@ -68,15 +111,13 @@ pub(super) async fn run(reporter: Reporter, view: Arc<BrokerView>) {
         }
         if view.image.load().brokers.len() == 1 {
             view.hold.set_clock_trust(ClockTrust::Always);
+            view.hold.majority_time().set(None, clock);
             continue;
         }
-        peers.truncate(PEERS_MAX);
         let origin = clock.origin();
-        let statuses = reporter.statuses(peers, None).await.unwrap_or_default();
-        let times = Vec::from_iter(statuses.values().map(|it| it.time));
         let was_rejected =
             rejected_origin.is_some_and(|it| it.0.abs_diff(origin.0) <= CLOCK_TOLERANCE_MS);
-        match compare(clock.wall_from(origin), &times) {
+        match compare_with_peers(&reporter, &view, origin).await {
             Comparison::Differs(lead_ms) => {
                 view.hold.set_clock_trust(ClockTrust::None);
                 rejected_origin = Some(origin);
@@ -120,5 +161,14 @@ mod tests {
         assert_eq!(compare(&[far, None]), Comparison::Differs(-60_001));
         assert_eq!(compare(&[near, far, far]), Comparison::Differs(-60_001));
         assert_eq!(compare(&[]), Comparison::NoResponse);
+    }
+
+    #[test]
+    fn one_other_clock_does_not_replace_a_known_time() {
+        let [early, own, late] = [1, 2, 3].map(Timestamp);
+        assert_eq!(median(early, &[Some(late), Some(own)], true), Some(own));
+        assert_eq!(median(own, &[Some(late), None], true), None);
+        assert_eq!(median(own, &[Some(late)], false), Some(late));
+        assert_eq!(median(own, &[Some(early)], false), Some(own));
     }
 }

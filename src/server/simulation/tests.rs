@@ -16,6 +16,7 @@ mod disasters;
 mod disk_damage;
 mod disk_limits;
 mod durability;
+mod early_expiry;
 mod failover;
 mod faults;
 mod follower_reads;

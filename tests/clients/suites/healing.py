@@ -250,6 +250,21 @@ with check("a follower or leader that is a month ahead deletes nothing"), cluste
         site.wait_until_healthy()
     site.verify()
 
+with check("a coordinator that is a month behind commits offsets with the majority's time"), cluster("behind") as site:
+    control_clocks(site)
+    site.shell(f"{COMMIT} 1")
+    for node in site.nodes:
+        set_clock(node, "-30d")
+        site.shell(f"{COMMIT} 2")
+        site.wait_for(HEALTH, f"[wrong-clock]: {node.name}")
+        site.shell(f"{COMMIT} 3")
+        set_clock(node, "+0")
+        site.wait_until_healthy()
+    files = site.nodes[0].data_dir.glob("__consumer_offsets-*/*.log")
+    # In the value of a commit, the time follows the offset, the leader epoch and empty metadata.
+    commits = [it for file in files for it in re.findall(rb"(?s)\0{7}[\2\3]\xff{4}(?:\0\0|\x01)(.{8})", file.read_bytes())]
+    equal([abs(int.from_bytes(it) / 1000 - time.time()) < 3600 for it in commits], [True] * 6, "which commit times are current")
+
 SWEEPING = {"transaction.abort.timed.out.transaction.cleanup.interval.ms": "200"}
 with check("a transaction times out although the clock steps back"), cluster("timeout", SWEEPING) as site:
     control_clocks(site)

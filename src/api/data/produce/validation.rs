@@ -244,7 +244,7 @@ impl Batches {
         self.0.drain(..validated.rejections.len());
         let verdicts = schema_ids::check(gateway.registry.as_deref(), &validated.schema_uses).await;
         // Other batches may have been appended meanwhile, with later times.
-        let now = data.clock.wall();
+        let now = data.majority_time.stamp(data.clock);
         for (_, batch) in &mut validated.valid {
             batch.renew_log_append_time(now);
         }
