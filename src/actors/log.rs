@@ -25,6 +25,7 @@ pub mod retention;
 pub mod tiering;
 mod truncation;
 mod truncation_checkpoint;
+pub(crate) mod unchecked_gaps;
 mod write_back;
 
 use std::collections::VecDeque;

@@ -21,6 +21,7 @@ pub mod lookup;
 mod machine;
 mod markers;
 pub mod messages;
+mod missing_segments;
 mod notifications;
 mod offline;
 pub mod opener;
@@ -396,6 +397,7 @@ impl Handler<FromLog> for PartitionActor {
                 start,
                 caller: PendingDelete { deadline, slot },
             } => {
+                self.gauges.gaps().confirm_start(before);
                 let ticket = self.next_ticket();
                 let start = self.log_start_for(start);
                 self.callers
@@ -411,6 +413,7 @@ impl Handler<FromLog> for PartitionActor {
             }
             FromLog::SegmentsDeleted => {
                 self.report_log_start();
+                self.checkpoint_retention();
                 self.watches.wake_all(self.key);
                 self.apply_effects(ctx);
             }
@@ -529,7 +532,7 @@ impl Handler<GetView> for PartitionActor {
         request.slot.reply(allowed.map(|()| View {
             log: self.reader.clone(),
             remote: self.remote(),
-            log_start_offset: self.log_start_for(local_start_offset),
+            log_start_offset: self.earliest_for(local_start_offset),
             local_start_offset,
             high_watermark: self.partition.high_watermark(),
             last_stable_offset: self.last_stable_offset(),
@@ -651,6 +654,7 @@ impl PartitionActor {
             self.verifying.leave();
         }
         self.update_tier_tasks(ctx);
+        self.wake_repairer();
         // Delayed fetches must see a leader change immediately.
         self.wake_all();
         self.apply_effects(ctx);

@@ -361,7 +361,7 @@ pub fn read_code(failure: &ReadFailure) -> ErrorCode {
         ReadFailure::Log(ReadError::OffsetOutOfRange { .. }) => ErrorCode::OffsetOutOfRange,
         ReadFailure::Log(ReadError::Damaged(_)) => ErrorCode::CorruptMessage,
         ReadFailure::Log(ReadError::Storage(error)) => read_storage_code(error),
-        ReadFailure::Repairing(_) => ErrorCode::KafkaStorageError,
+        ReadFailure::Repairing(_) | ReadFailure::MayBeLost => ErrorCode::KafkaStorageError,
         ReadFailure::MovedToTier => ErrorCode::OffsetMovedToTieredStorage,
     }
 }

@@ -138,6 +138,12 @@ impl ReadPlan {
         self.log_start_offset
     }
 
+    /// Returns the base offset of the segment, unless there is nothing to read.
+    #[doc(hidden)]
+    pub fn segment(&self) -> Option<Offset> {
+        self.range.as_ref().map(|_| self.segment)
+    }
+
     /// Returns the log end offset at the time of planning.
     pub fn log_end_offset(&self) -> Offset {
         self.log_end_offset

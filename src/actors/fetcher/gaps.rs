@@ -3,50 +3,108 @@
 //! Such a loss looks like a gap that compaction or retention has left. Invariant: it counts as
 //! damage only if another in-sync replica has an offset in the gap.
 
+use std::ops::Range;
+
 use super::error::FollowError;
 use super::parts::RepairerParts;
 use super::requests;
 use crate::log_dir::LogDir;
+use crate::log_dir::open_logs::OpenLog;
+use crate::partition::messages::PartitionKey;
+use milena_net::connector::Connector;
 use milena_storage::{LogReader, StorageError};
 use milena_wire::model::{ErrorCode, Offset, TopicPartition};
-use milena_wire::record::BatchHeader;
+use milena_wire::record::batches;
 
-/// Returns whether a log lacks records that another replica has, or `None` if none responds.
-/// `lost_start` is an offset that the log has lost at its start since the previous run.
+/// The size of a read from a range, which may begin with batches that compaction has emptied.
+const RANGE_READ_BYTES: u64 = 64 << 10;
+
+/// Returns whether a log lacks records that another replica has, or `None` if that is unknown.
 pub(super) async fn lacks_records(
     dir: &LogDir,
     parts: &RepairerParts,
-    (name, log): (&TopicPartition, &LogReader),
-    lost_start: Option<Offset>,
+    name: &TopicPartition,
+    log: &OpenLog,
 ) -> Option<bool> {
     let Some((key, partition)) = parts.partition(name).filter(|it| it.1.replicas.len() > 1) else {
         return Some(false);
     };
-    let mut gaps = last_offsets_of_gaps(dir, log).await.ok()?;
-    gaps.extend(
-        lost_start.filter(|it| *it < log.log_start_offset() && partition.remote().is_none()),
-    );
-    if gaps.is_empty() {
+    let gaps = last_offsets_of_gaps(dir, &log.reader).await.ok()?;
+    let start = log.reader.log_start_offset();
+    let lost_start = Some(log.gauges.gaps().confirmed_start(start)..start)
+        .filter(|it| !it.is_empty() && partition.remote().is_none());
+    if gaps.is_empty() && lost_start.is_none() {
         return Some(false);
     }
     // A new copy would come from the leader.
-    let mut sources = [partition.leader]
-        .into_iter()
-        .chain(partition.isr.iter().copied());
-    let source = sources.find_map(|id| parts.connect(id))?;
-    for offset in gaps {
-        let response = source
-            .send_encoded(requests::read(key, offset, 1), parts.timeout)
-            .await;
-        match requests::batches(response).map(|bytes| BatchHeader::parse(&bytes)) {
-            Ok(Ok(first)) if first.base_offset <= offset && first.records_count > 0 => {
+    let mut others = partition.isr.to_vec();
+    others.sort_by_key(|id| *id != partition.leader);
+    let sources = Vec::from_iter(others.into_iter().filter_map(|id| parts.connect(id)));
+    if sources.is_empty() {
+        return None;
+    }
+    // Every follower would delete these offsets, so all of them are asked.
+    if let Some(lost) = lost_start {
+        for source in &sources {
+            let first = requests::local_start(source, (&name.topic, name.partition));
+            let range = first.await.ok()?.max(lost.start)..lost.end;
+            if !range.is_empty() && has_records(source, parts, key, range).await.ok()? {
                 return Some(true);
             }
-            Ok(_) | Err(FollowError::Rejected(ErrorCode::OffsetOutOfRange)) => {}
-            Err(_) => return None,
+        }
+    }
+    for offset in gaps {
+        match any_has_offset(&sources, parts, key, offset).await.ok()? {
+            Some(true) => return Some(true),
+            None if log.gauges.gaps().is_lost() => return None,
+            Some(false) | None => {}
         }
     }
     Some(false)
+}
+
+/// Returns the result of the first replica that can read at `offset`, or `None` if all of them are
+/// damaged there or withhold the same gap. They may be waiting for this replica's result.
+async fn any_has_offset(
+    sources: &[Connector],
+    parts: &RepairerParts,
+    key: PartitionKey,
+    offset: Offset,
+) -> Result<Option<bool>, FollowError> {
+    for source in sources {
+        match has_records(source, parts, key, offset..offset + 1).await {
+            Err(FollowError::Rejected(ErrorCode::OffsetOutOfRange)) => return Ok(Some(false)),
+            Err(FollowError::Rejected(
+                ErrorCode::KafkaStorageError | ErrorCode::CorruptMessage,
+            )) => {}
+            result => return result.map(Some),
+        }
+    }
+    Ok(None)
+}
+
+/// Returns whether a replica has a record in `range`. Fails if its high watermark hides that.
+async fn has_records(
+    source: &Connector,
+    parts: &RepairerParts,
+    key: PartitionKey,
+    range: Range<Offset>,
+) -> Result<bool, FollowError> {
+    let bytes = if range.end - range.start > 1 {
+        RANGE_READ_BYTES
+    } else {
+        1
+    };
+    let request = requests::read(key, range.start, bytes);
+    let response = source.send_encoded(request, parts.timeout).await;
+    let (found, high_watermark) = requests::batches_and_high_watermark(response)?;
+    let has_any = batches(&found)
+        .map_while(Result::ok)
+        .any(|(header, _)| header.base_offset < range.end && header.records_count > 0);
+    if !has_any && high_watermark < range.end {
+        return Err(FollowError::Rejected(ErrorCode::OffsetNotAvailable));
+    }
+    Ok(has_any)
 }
 
 /// Checks the last offset of each closed segment, with one disk job each.

@@ -126,29 +126,35 @@ impl Repairer {
     async fn check_gaps(&mut self) -> bool {
         let mut is_left = false;
         let mut problem = None;
-        for (name, lost_start) in self.dir.logs.take_gap_checks() {
+        for name in self.dir.logs.take_gap_checks() {
             let Some(log) = self.dir.logs.open_log(&name) else {
                 continue;
             };
-            let mut lacks = None;
             if !log.gauges.is_being_replaced() {
-                lacks =
-                    lacks_records(&self.dir, &self.parts, (&name, &log.reader), lost_start).await;
+                match lacks_records(&self.dir, &self.parts, &name, &log).await {
+                    Some(false) => {
+                        log.gauges.gaps().confirm();
+                        continue;
+                    }
+                    Some(true) => {
+                        log.gauges.gaps().note_loss();
+                        self.replace(&name, &log).await;
+                    }
+                    None => {}
+                }
             }
-            if lacks == Some(true) {
+            if log.gauges.gaps().is_lost() {
                 problem = Some(problem.unwrap_or_else(missing_records).in_partition(&name));
-                self.replace(&name, &log).await;
             }
-            if lacks != Some(false) {
-                self.dir.logs.request_gap_check(&name, lost_start);
-                is_left = true;
-            }
+            self.dir.logs.request_gap_check(&name);
+            is_left = true;
         }
         self.gap_alarm.set(problem);
         is_left
     }
 
-    /// Starts copying a replica again, if the disk has room for both copies.
+    /// Starts copying a replica again, if the disk has room for both copies. Otherwise a leader
+    /// only gives up its leadership.
     async fn replace(&mut self, name: &TopicPartition, log: &OpenLog) {
         if self.replacements.is_empty() {
             self.replaced_bytes = 0;
@@ -156,15 +162,21 @@ impl Repairer {
         let bytes = self.replaced_bytes + log.reader.size();
         let device = Arc::clone(&self.dir.device);
         let level = self.dir.device.run(move || device.space().measure()).await;
-        if !level.is_ok_and(|it| it.has_room_for(bytes)) {
+        let has_room = level.is_ok_and(|it| it.has_room_for(bytes));
+        if !has_room {
             log::warn!(
                 "{name} is damaged and must be copied again, which needs {bytes} free bytes; free that space, or reassign the replica"
             );
-        } else if self.replacements.len() < REPLACEMENTS_MAX
+        }
+        if self.replacements.len() < REPLACEMENTS_MAX
             && let Some(replacement) = Replacement::begin(&self.dir, &self.parts, name, log)
         {
-            self.replaced_bytes = bytes;
-            self.replacements.spawn_local(replacement.run());
+            if has_room {
+                self.replaced_bytes = bytes;
+                self.replacements.spawn_local(replacement.run());
+            } else if replacement.is_leader() {
+                self.replacements.spawn_local(replacement.hand_over());
+            }
         }
     }
 
@@ -255,8 +267,7 @@ impl Repairer {
 }
 
 fn missing_records() -> Problem {
-    let message =
-        "a log has lost a segment that another replica has, so consumers can skip its records";
+    let message = "a log has lost a segment that another replica has";
     let advice = "the broker copies the replica again once the others are in sync and the disk has room for it";
     Problem::new(
         Severity::Critical,

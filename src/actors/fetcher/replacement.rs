@@ -112,6 +112,24 @@ impl Replacement {
         self.report(self.dir.device.id()).await;
     }
 
+    pub(super) fn is_leader(&self) -> bool {
+        self.current()
+            .is_some_and(|it| it.leader == self.parts.broker)
+    }
+
+    /// Moves the leadership to another replica, and keeps the log. The replica then rejoins the
+    /// ISR, because it still protects new records.
+    pub(super) async fn hand_over(self) {
+        let started = Instant::now();
+        if self.verify_only_source().await.is_none() {
+            return sleep(SOURCE_BACKOFF + started.elapsed() * 10).await;
+        }
+        log::warn!("{}: a damaged replica gives up its leadership", self.name);
+        if self.report(LOST_DIRECTORY).await.is_some() {
+            self.report(self.dir.device.id()).await;
+        }
+    }
+
     /// Reads the whole log from the other ISR member if there is just one. Were that damaged too,
     /// the copy would never end, and the partition could accept no writes.
     async fn verify_only_source(&self) -> Option<()> {

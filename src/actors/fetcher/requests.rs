@@ -8,7 +8,7 @@ use milena_net::connector::{CallError, Connector, EncodedRequest, EncodedRespons
 use milena_replication::catch_up::CatchUp;
 use milena_replication::fetcher::{Fetch, FetchLimits, FetchOutcome, PartitionResponse};
 use milena_wire::message;
-use milena_wire::model::{ErrorCode, LeaderEpoch, Offset};
+use milena_wire::model::{BrokerId, ErrorCode, LeaderEpoch, Offset};
 use milena_wire::protocol::fetch::{FetchResponse, FetchedPartition};
 use milena_wire::protocol::messages::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic};
 use milena_wire::protocol::messages::list_offsets_request::{
@@ -26,6 +26,9 @@ const PARTITION_BYTES: usize = 64;
 const NO_SESSION: i32 = -1;
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
+const EARLIEST_LOCAL: i64 = -4;
+/// Kafka's `DEBUGGING_REPLICA_ID`, with which followers respond to ListOffsets too.
+const ANY_REPLICA: BrokerId = BrokerId(-2);
 
 /// Encodes a follower's fetch request. `catch_up` limits the bytes of each partition.
 pub(super) fn fetch(
@@ -160,9 +163,18 @@ fn decode_partition(partition: FetchedPartition) -> (PartitionKey, PartitionResp
 
 /// Returns the batches of a single-partition fetch response.
 pub(super) fn batches(response: Result<EncodedResponse, CallError>) -> Result<Bytes, FollowError> {
+    Ok(batches_and_high_watermark(response)?.0)
+}
+
+/// Returns the batches and the high watermark of a single-partition fetch response.
+pub(super) fn batches_and_high_watermark(
+    response: Result<EncodedResponse, CallError>,
+) -> Result<(Bytes, Offset), FollowError> {
     let found = decode_fetch(response)?.partitions.pop();
     match found {
-        Some((_, response, batches)) if response.error == ErrorCode::None => Ok(batches),
+        Some((_, response, batches)) if response.error == ErrorCode::None => {
+            Ok((batches, response.high_watermark))
+        }
         Some((_, response, _)) => Err(FollowError::Rejected(response.error)),
         None => Err(FollowError::NoPartition("Fetch")),
     }
@@ -183,32 +195,55 @@ pub(super) async fn bounds(
     index: i32,
     epoch: LeaderEpoch,
 ) -> Result<(Offset, Offset), FollowError> {
-    let list_offset = async |timestamp| {
-        let partition = message!(ListOffsetsPartition {
-            partition_index: index,
-            current_leader_epoch: epoch.0,
-            timestamp: timestamp,
-        });
-        let request = message!(ListOffsetsRequest {
-            replica_id: replica.id.0,
-            topics: vec![message!(ListOffsetsTopic {
-                name: topic.into(),
-                partitions: vec![partition],
-            })],
-        });
-        let response = leader.send(request).await?;
-        let partition = response
-            .topics
-            .first()
-            .and_then(|topic| topic.partitions.first())
-            .ok_or(FollowError::NoPartition("ListOffsets"))?;
-        match ErrorCode::from_code(partition.error_code) {
-            Some(ErrorCode::None) => Ok(Offset(partition.offset)),
-            error => Err(FollowError::Rejected(
-                error.unwrap_or(ErrorCode::UnknownServerError),
-            )),
-        }
-    };
+    let list = |timestamp| list_offset(leader, replica.id, (topic, index), epoch, timestamp);
     // Two requests, because one may not list a partition twice.
-    Ok((list_offset(EARLIEST).await?, list_offset(LATEST).await?))
+    Ok((list(EARLIEST).await?, list(LATEST).await?))
+}
+
+/// Requests the first offset of any replica's local log.
+pub(super) async fn local_start(
+    replica: &Connector,
+    partition: (&str, i32),
+) -> Result<Offset, FollowError> {
+    list_offset(
+        replica,
+        ANY_REPLICA,
+        partition,
+        LeaderEpoch::NONE,
+        EARLIEST_LOCAL,
+    )
+    .await
+}
+
+async fn list_offset(
+    source: &Connector,
+    replica: BrokerId,
+    (topic, index): (&str, i32),
+    epoch: LeaderEpoch,
+    timestamp: i64,
+) -> Result<Offset, FollowError> {
+    let partition = message!(ListOffsetsPartition {
+        partition_index: index,
+        current_leader_epoch: epoch.0,
+        timestamp: timestamp,
+    });
+    let request = message!(ListOffsetsRequest {
+        replica_id: replica.0,
+        topics: vec![message!(ListOffsetsTopic {
+            name: topic.into(),
+            partitions: vec![partition],
+        })],
+    });
+    let response = source.send(request).await?;
+    let partition = response
+        .topics
+        .first()
+        .and_then(|topic| topic.partitions.first())
+        .ok_or(FollowError::NoPartition("ListOffsets"))?;
+    match ErrorCode::from_code(partition.error_code) {
+        Some(ErrorCode::None) => Ok(Offset(partition.offset)),
+        error => Err(FollowError::Rejected(
+            error.unwrap_or(ErrorCode::UnknownServerError),
+        )),
+    }
 }

@@ -8,6 +8,7 @@ use std::sync::{Arc, OnceLock};
 
 use prometheus_client::metrics::gauge::Gauge;
 
+use super::unchecked_gaps::UncheckedGaps;
 use milena_telemetry::topic_metrics::TopicCounters;
 use milena_wire::model::Offset;
 
@@ -22,6 +23,7 @@ pub struct PartitionGauges {
     /// 0 is unknown, 1 is not due, and 2 is due.
     tier_retention: AtomicU8,
     is_being_replaced: AtomicBool,
+    gaps: UncheckedGaps,
     topic: Arc<TopicCounters>,
     /// Once the log has failed: the gauge that counts the partition as offline.
     counted_offline: OnceLock<Gauge>,
@@ -54,6 +56,11 @@ impl PartitionGauges {
 
     pub(crate) fn set_being_replaced(&self, value: bool) {
         self.is_being_replaced.store(value, Ordering::SeqCst);
+    }
+
+    /// Whether the log may have lost segments.
+    pub(crate) fn gaps(&self) -> &UncheckedGaps {
+        &self.gaps
     }
 
     /// Marks the log as failed, and counts it in `offline` for as long as the partition is hosted.

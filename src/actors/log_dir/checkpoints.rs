@@ -148,7 +148,7 @@ impl OpenLogs {
             let Some(log) = self.open_log(name) else {
                 return Ok(false);
             };
-            let offset = log.reader.log_start_offset();
+            let offset = log.confirmed_start();
             let checkpointed = written
                 .log_starts
                 .get(name)
@@ -203,10 +203,9 @@ impl OpenLogs {
             checkpoints
                 .high_watermarks
                 .insert(name.clone(), high_watermark);
-            if log.reader.log_start_offset() > Offset::ZERO {
-                checkpoints
-                    .log_starts
-                    .insert(name.clone(), log.reader.log_start_offset());
+            let start = log.confirmed_start();
+            if start > Offset::ZERO {
+                checkpoints.log_starts.insert(name.clone(), start);
             }
         }
         checkpoints
@@ -224,6 +223,7 @@ impl OpenLogs {
         for (name, log) in self.by_name().iter() {
             let high_watermark = log.gauges.high_watermark();
             let (start, end) = log.reader.bounds();
+            let start = log.gauges.gaps().confirmed_start(start);
             let same = end == Offset::ZERO
                 || (high_watermarks.next() == Some((name, &high_watermark))
                     && recovery_points.next() == Some((name, &log.gauges.recovery_point()))

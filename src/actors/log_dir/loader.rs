@@ -7,6 +7,7 @@
 pub(super) mod data_loss;
 mod duplicates;
 
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -47,12 +48,21 @@ pub(crate) struct LogLoader {
     pub(crate) clock: Clock,
 }
 
+/// A log that has been opened.
+pub(crate) struct LoadedLog {
+    pub(crate) log: Log,
+    /// The checkpointed high watermark.
+    pub(crate) high_watermark: Offset,
+    /// Set if the log may have lost segments: from its checkpointed start offset to its actual one.
+    pub(crate) unchecked: Option<Range<Offset>>,
+}
+
 impl LogLoader {
-    /// Opens the log and returns it with its checkpointed high watermark.
+    /// Opens the log.
     ///
     /// Returns `None` if the log may be elsewhere, and what was found is not this topic's.
     /// The partition must then be located again.
-    pub(crate) fn open(&self) -> Result<Option<(Log, Offset)>, StorageError> {
+    pub(crate) fn open(&self) -> Result<Option<LoadedLog>, StorageError> {
         match self.try_open() {
             // Retention can free space only in an open log.
             Err(error) if error.is_out_of_space() && self.dir.device.space().release_reserve() => {
@@ -62,14 +72,16 @@ impl LogLoader {
         }
     }
 
-    fn try_open(&self) -> Result<Option<(Log, Offset)>, StorageError> {
+    fn try_open(&self) -> Result<Option<LoadedLog>, StorageError> {
         let path = self
             .dir
             .device
             .path()
             .join(current_directory_name(&self.name));
         let closed = self.dir.startup.take_closed(&self.name);
-        let (mut log, is_known) = if let Some(log) = self.reopen(&path, closed.as_ref())? {
+        let reopened = self.reopen(&path, closed.as_ref())?;
+        let is_unchanged = reopened.is_some();
+        let (mut log, is_known) = if let Some(log) = reopened {
             (log, true)
         } else {
             let is_known = self.is_known(&path)?;
@@ -101,7 +113,13 @@ impl LogLoader {
         let high_watermarks = &self.dir.startup.checkpoints().high_watermarks;
         let high_watermark = high_watermarks.get(&self.name).filter(|_| is_known);
         let high_watermark = high_watermark.copied().unwrap_or(Offset::ZERO);
-        Ok(Some((log, high_watermark)))
+        let start = self.input(is_known).log_start_offset..log.log_start_offset();
+        let may_have_gaps = is_known && !is_unchanged && (log.segments() > 1 || !start.is_empty());
+        Ok(Some(LoadedLog {
+            log,
+            high_watermark,
+            unchecked: may_have_gaps.then_some(start),
+        }))
     }
 
     /// Returns the other directories that had checkpoints of this log at startup.
@@ -159,11 +177,6 @@ impl LogLoader {
         if is_known {
             self.dir.startup.progress().note_recovered(&path, &report);
             self.refuse_if_short(&path, log.log_start_offset()..log.log_end_offset())?;
-            let lost_start =
-                Some(log.log_start_offset() + -1).filter(|it| *it >= input.log_start_offset);
-            if log.segments() > 1 || lost_start.is_some() {
-                self.dir.logs.request_gap_check(&self.name, lost_start);
-            }
         }
         if log.log_end_offset() < input.recovery_point {
             // Otherwise the next recovery would skip the validation of the records appended from

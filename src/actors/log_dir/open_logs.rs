@@ -34,6 +34,15 @@ pub struct OpenLog {
     pub config: Arc<LogConfig>,
 }
 
+impl OpenLog {
+    /// Returns the log start offset to checkpoint, so that a restart does not hide a lost segment.
+    pub(crate) fn confirmed_start(&self) -> Offset {
+        self.gauges
+            .gaps()
+            .confirmed_start(self.reader.log_start_offset())
+    }
+}
+
 /// The logs of one directory, by partition name.
 pub struct OpenLogs {
     device: Arc<Device>,
@@ -45,8 +54,8 @@ pub struct OpenLogs {
     suspects: Arc<Suspects>,
     /// Notified when the set of known corrupt ranges changes.
     damaged: Notify,
-    /// The logs that may lack a segment, each with an offset that it has lost at its start.
-    gap_checks: Mutex<BTreeMap<TopicPartition, Option<Offset>>>,
+    /// The logs that may lack a segment.
+    gap_checks: Mutex<BTreeSet<TopicPartition>>,
     /// The corrupt ranges that a previous run found in logs that are not open.
     expected_damages: Mutex<DamagedRanges>,
     /// The startup checkpoints of logs that are not open: not opened yet, failed to open, or
@@ -173,12 +182,16 @@ impl OpenLogs {
             log.reader.expect_damages(&ranges);
         }
         let is_damaged = log.reader.damages_count() > 0;
+        let is_unchecked = log.gauges.gaps().is_pending();
         self.by_name().insert(partition.clone(), log);
         self.disown(&partition);
         if is_damaged {
             self.suspects.wake();
         }
-        if is_damaged || lock(&self.gap_checks).contains_key(&partition) {
+        if is_unchecked {
+            self.request_gap_check(&partition);
+        }
+        if is_damaged || is_unchecked {
             self.note_damaged();
         }
     }
@@ -294,27 +307,18 @@ impl OpenLogs {
         self.damaged.notified().await;
     }
 
-    pub(super) fn note_damaged(&self) {
+    pub(crate) fn note_damaged(&self) {
         self.damaged.notify_one();
     }
 
     /// Queues a log for a comparison of its gaps with another replica.
-    pub(crate) fn request_gap_check(&self, partition: &TopicPartition, lost_start: Option<Offset>) {
-        lock(&self.gap_checks)
-            .entry(partition.clone())
-            .or_insert(lost_start);
+    pub(crate) fn request_gap_check(&self, partition: &TopicPartition) {
+        lock(&self.gap_checks).insert(partition.clone());
     }
 
-    /// Removes the open logs from that queue.
-    pub(crate) fn take_gap_checks(&self) -> Vec<(TopicPartition, Option<Offset>)> {
-        let open_logs = self.by_name();
-        let mut taken = Vec::new();
-        lock(&self.gap_checks).retain(|name, start| {
-            let is_open = open_logs.contains_key(name);
-            taken.extend(is_open.then(|| (name.clone(), *start)));
-            !is_open
-        });
-        taken
+    /// Empties that queue.
+    pub(crate) fn take_gap_checks(&self) -> BTreeSet<TopicPartition> {
+        std::mem::take(&mut *lock(&self.gap_checks))
     }
 
     /// Returns all known corrupt ranges.

@@ -292,6 +292,16 @@ impl Scrubber {
             findings.extend(found.iter().map(|it| format!("{name}: {it}")));
             last = Some(segment);
         }
+        if self
+            .dir
+            .logs
+            .open_log(name)
+            .is_some_and(|it| it.gauges.gaps().is_lost())
+        {
+            findings.push(format!(
+                "{name} has lost a segment that another replica has"
+            ));
+        }
         self.check_gaps(name);
         Ok(findings)
     }
@@ -302,7 +312,7 @@ impl Scrubber {
             .reader_of(name)
             .is_some_and(|it| it.segments_count() > 1)
         {
-            logs.request_gap_check(name, None);
+            logs.request_gap_check(name);
             logs.note_damaged();
         }
     }
@@ -360,7 +370,8 @@ impl Scrubber {
                 open.actor.do_send(RebuildIndexes);
             }
         }
-        if verdict == Verdict::Changed {
+        // A missing file is recorded without a verdict.
+        if verdict == Verdict::Changed || !findings.is_empty() {
             self.save_damages().await?;
         }
         Ok(findings)

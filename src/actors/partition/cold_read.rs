@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use super::published_bounds::PublishedBounds;
 use super::throttles::Throttles;
+use crate::log::gauges::PartitionGauges;
 use crate::runtime::disk_threads::{DiskThreads, JobFailure};
 use milena_storage::{DeferredRead, LogReader, ReadError, ReadPlan};
 use milena_telemetry::topic_metrics::TopicCounters;
@@ -58,6 +59,8 @@ pub enum ColdRead {
     Deferred {
         read: DeferredRead,
         committed_only: bool,
+        /// Set if the read must not skip the end of a segment.
+        gap_guard: Option<Arc<PartitionGauges>>,
     },
     /// The range is known, as in a chunk from the remote tier.
     Planned(ReadPlan, Vec<AbortedTransaction>),
@@ -102,11 +105,15 @@ impl ColdRead {
             ColdRead::Deferred {
                 read,
                 committed_only,
+                gap_guard,
             } => {
                 let Some(plan) = read.run()? else {
                     return Ok(None);
                 };
                 let (log, from) = read.source();
+                if skips_gap(gap_guard.as_deref(), from, &plan) {
+                    return Ok(None);
+                }
                 let aborted = aborted_in(log, from, &plan, committed_only)?;
                 Ok(Some(LoadedRead { plan, aborted }))
             }
@@ -133,6 +140,11 @@ impl PlannedRead {
             ..self
         }))
     }
+}
+
+/// Whether a plan skips offsets that may be lost. The partition then rejects reads of them.
+pub(super) fn skips_gap(guard: Option<&PartitionGauges>, from: Offset, plan: &ReadPlan) -> bool {
+    guard.is_some_and(|it| it.gaps().note_read(from, plan))
 }
 
 /// Returns the aborted transactions that overlap the planned range, if the reader needs them.

@@ -209,6 +209,7 @@ impl PartitionActor {
 
     /// Advances the log start offset to follow the leader's.
     pub(super) fn follow_log_start(&self, before: Offset) {
+        self.gauges.gaps().confirm_start(before);
         self.log.do_send(MoveLogStart {
             before,
             flush_first: self.holds_snapshots(),

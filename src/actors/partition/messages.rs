@@ -119,6 +119,9 @@ pub enum ReadFailure {
     /// The records are damaged here, but another replica can repair them or take over.
     #[error("{0}; the records are being repaired")]
     Repairing(Box<milena_storage::Damage>),
+    /// The log lacks the offset, and another in-sync replica may have it.
+    #[error("the replica may have lost a segment, and is being compared with the others")]
+    MayBeLost,
     /// A replica requested an offset that it must not copy, because it is in the remote tier.
     #[error("the offset has moved to tiered storage")]
     MovedToTier,

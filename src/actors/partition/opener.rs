@@ -27,7 +27,7 @@ use crate::log::lifecycle::{Abandon, Close, Delete};
 use crate::log::messages::{FromLog, Reconfigure, ReportTo};
 use crate::log_dir::LogDir;
 use crate::log_dir::assignment::{LogDirs, NotLocated};
-use crate::log_dir::loader::LogLoader;
+use crate::log_dir::loader::{LoadedLog, LogLoader};
 use crate::log_dir::open_logs::OpenLog;
 use crate::runtime::clock::Clock;
 use crate::runtime::panic_watch::{OnPanic, PanicWatch};
@@ -41,7 +41,7 @@ use milena_replication::{Assignment, PartitionConfig};
 use milena_storage::log_dir::DirectoryRole;
 use milena_storage::{Log, StorageError};
 use milena_telemetry::metrics::Metrics;
-use milena_wire::model::{BrokerId, DirectoryId, LOST_DIRECTORY, Offset, TopicPartition, Uuid};
+use milena_wire::model::{BrokerId, DirectoryId, LOST_DIRECTORY, TopicPartition, Uuid};
 
 /// The minimum number of jobs into which a large batch is split, so that all threads of the
 /// directory have work.
@@ -196,7 +196,10 @@ impl HostedPartition {
             let Ok(closed) = closing.await else {
                 return Ok(None);
             };
-            if let Some(closed) = closed? {
+            // Without that state, the next start checks the log for lost segments again.
+            let log = self.dir().logs.open_log(&self.name);
+            let is_checked = log.is_none_or(|it| !it.gauges.gaps().is_pending());
+            if let Some(closed) = closed?.filter(|_| is_checked) {
                 self.dir()
                     .startup
                     .remember_closed(self.name.clone(), closed);
@@ -421,11 +424,11 @@ impl PartitionOpener {
                 Ok(None) => {
                     opened.insert(site.key, Err(NotOpened::Elsewhere));
                 }
-                Ok(Some((log, high_watermark))) => {
+                Ok(Some(loaded)) => {
                     let directory = dir.device.id();
                     if site.log.others.rely_on_local_replica() {
                         let replica = (site.key.0, &site.log.name);
-                        probe::report(Event::OpenedElectable(replica, log.log_end_offset()));
+                        probe::report(Event::OpenedElectable(replica, loaded.log.log_end_offset()));
                     }
                     probe::reach_if(Point::DirectoryUnassigned, || site.recorded.is_zero());
                     // The report that it was lost may not be in the metadata yet, so report it in
@@ -434,7 +437,7 @@ impl PartitionOpener {
                     if was_lost || site.recorded != directory {
                         placed.push((site.key, directory));
                     }
-                    opened.insert(site.key, Ok(self.start_actors(site, log, high_watermark)));
+                    opened.insert(site.key, Ok(self.start_actors(site, loaded)));
                 }
                 Err(error) => {
                     log::error!("{} is offline: {error}", site.log.name);
@@ -455,31 +458,32 @@ impl PartitionOpener {
         opened
     }
 
-    fn start_actors(
-        &self,
-        site: PartitionSite,
-        mut log: Log,
-        high_watermark: Offset,
-    ) -> HostedPartition {
+    fn start_actors(&self, site: PartitionSite, loaded: LoadedLog) -> HostedPartition {
+        let mut log = loaded.log;
+        let unchecked = loaded
+            .unchecked
+            .filter(|_| site.assignment.replicas.len() > 1);
         let LogLoader {
             dir, name, config, ..
         } = site.log;
         let rules = site.config;
         let (assignment, reassign) = first_assignment(&log, site.assignment, rules, site.tier);
-        let now = self.clock.now();
         let machine = machine::load(
             &mut log,
             self.broker,
             assignment,
             rules,
-            high_watermark,
-            now,
+            loaded.high_watermark,
+            self.clock.now(),
         );
         let watch =
             |what: &str| PanicWatch::new(format!("{what} {name}"), Arc::clone(&self.on_panic));
         let reader = log.reader();
         let topic = self.metrics.topics.of(&name.topic);
         let gauges = Arc::new(PartitionGauges::new(topic));
+        if let Some(start) = unchecked {
+            gauges.gaps().begin(start);
+        }
         let log_gauges = Arc::clone(&gauges);
         let device = Arc::clone(&dir.device);
         let settings = Arc::clone(&config);
@@ -506,16 +510,14 @@ impl PartitionOpener {
         if let Some(reassign) = reassign {
             partition.do_send(reassign);
         }
-        dir.logs.add(
-            name.clone(),
-            OpenLog {
-                topic_id: Some(site.key.0),
-                reader,
-                gauges,
-                actor: log.clone(),
-                config: settings,
-            },
-        );
+        let open_log = OpenLog {
+            topic_id: Some(site.key.0),
+            reader,
+            gauges,
+            actor: log.clone(),
+            config: settings,
+        };
+        dir.logs.add(name.clone(), open_log);
         HostedPartition {
             partition,
             log,

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use actix::prelude::*;
 
 use super::PartitionActor;
-use super::cold_read::{ColdRead, PlannedRead, aborted_in};
+use super::cold_read::{ColdRead, PlannedRead, aborted_in, skips_gap};
 use super::lookup::tiered_log;
 use super::messages::{FetchingReplica, Read, ReadFailure, ReadReply};
 use super::session_watch::WatchedBy;
@@ -230,6 +230,17 @@ impl PartitionActor {
         }
     }
 
+    /// Fails if the tier or another replica must serve the offset.
+    fn check_local(&self, read: &Read) -> Result<(), ReadFailure> {
+        if read.replica.is_some() && self.has_moved_to_tier(read.offset, read.last_fetched_epoch) {
+            Err(ReadFailure::MovedToTier)
+        } else if self.is_withheld(read.offset) {
+            Err(ReadFailure::MayBeLost)
+        } else {
+            Ok(())
+        }
+    }
+
     fn read(&mut self, read: &Read) -> Result<PlannedRead, ReadFailure> {
         let bound = self.read_bound(read)?;
         let nearest = self.partition.nearest(&read.nearer, read.offset);
@@ -237,9 +248,7 @@ impl PartitionActor {
         if let Some(fetch) = &follower {
             self.partition.check_follower(fetch)?;
         }
-        if read.replica.is_some() && self.has_moved_to_tier(read.offset, read.last_fetched_epoch) {
-            return Err(ReadFailure::MovedToTier);
-        }
+        self.check_local(read)?;
         let diverging = self.divergence(read.last_fetched_epoch, read.offset)?;
         // A reader that must truncate, or switch to another replica, gets no records.
         let is_throttled = follower.is_some() && self.is_throttled();
@@ -256,6 +265,10 @@ impl PartitionActor {
             read.whole_first_batch,
             self.clock.wall(),
         )?;
+        let gap_guard = self.gap_guard();
+        if skips_gap(gap_guard.as_deref(), offset, &plan) {
+            return Err(ReadFailure::MayBeLost);
+        }
         let bytes = deferred
             .as_ref()
             .map_or(plan.length(), |_| plan.available());
@@ -276,6 +289,9 @@ impl PartitionActor {
         let aborted = aborted_in(&self.reader, read.offset, &plan, committed_only)?;
         let local_start = plan.log_start_offset();
         let mut planned = self.planned(plan, local_start);
+        if read.replica.is_some() {
+            planned.log_start_offset = self.confirmed_start_for(local_start);
+        }
         planned.nearest = nearest;
         planned.diverging = diverging;
         planned.throttled =
@@ -285,6 +301,7 @@ impl PartitionActor {
             Box::new(ColdRead::Deferred {
                 read,
                 committed_only,
+                gap_guard,
             })
         });
         planned.aborted = aborted;

@@ -121,7 +121,7 @@ impl ReadError {
     pub(super) fn of_read(failure: ReadFailure, topic: &Arc<str>, partition: i32) -> ReadError {
         match failure {
             // Only replicas are sent to the remote tier.
-            ReadFailure::Refused(_) | ReadFailure::MovedToTier => {
+            ReadFailure::Refused(_) | ReadFailure::MovedToTier | ReadFailure::MayBeLost => {
                 ReadError::NotHere(Arc::clone(topic), partition)
             }
             ReadFailure::Log(LogReadError::Storage(error)) => error.into(),

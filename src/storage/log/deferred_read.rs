@@ -114,11 +114,9 @@ impl DeferredRead {
             Err(ReadError::OffsetOutOfRange { .. }) => Ok(None),
             _ if has_changed => Ok(None),
             Err(ReadError::Damaged(damage)) if damage.holds(self.from) => Ok(None),
-            Err(ReadError::Storage(StorageError::Corrupt { .. }))
-                if reader.damages_count() != known || reader.locate_damage(self.from)? =>
-            {
-                Ok(None)
-            }
+            Err(ReadError::Storage(
+                StorageError::Corrupt { .. } | StorageError::NotFound { .. },
+            )) if reader.damages_count() != known || reader.locate_damage(self.from)? => Ok(None),
             loaded => loaded.map(Some),
         }
     }

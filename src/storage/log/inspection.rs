@@ -209,7 +209,8 @@ impl LogReader {
         rolled.get(from).map(|info| info.base_offset)
     }
 
-    /// Starts an inspection of a segment. Returns `None` if the segment no longer exists.
+    /// Starts an inspection of a segment. Returns `None` if the segment no longer exists. If only
+    /// its file is gone, the whole segment is recorded as damaged.
     ///
     /// # Errors
     /// Fails if the segment's file cannot be opened.
@@ -237,7 +238,10 @@ impl LogReader {
         let is_swapping = pinned.is_some();
         let opened = pinned.map_or_else(|| self.shared.disk.open(&path, OpenMode::Read), Ok);
         let file = match opened {
-            Err(error) if error.is_not_found() => return Ok(None),
+            Err(error) if error.is_not_found() => {
+                self.note_missing(segment, inspection_generation)?;
+                return Ok(None);
+            }
             file => file?,
         };
         Ok(Some(Inspection {
@@ -250,6 +254,36 @@ impl LogReader {
             walk: Walk::new(file, extent),
             found: Vec::new(),
         }))
+    }
+
+    /// Records a segment whose file was not found as damaged, unless the log has removed it. The
+    /// log takes a segment out of the view, or changes the generation, before it renames the file.
+    fn note_missing(&self, segment: Offset, generation: u32) -> Result<(), StorageError> {
+        // A deletion or a move renames the whole directory.
+        if !self.shared.disk.exists(&self.shared.directory)? || self.has_moved() {
+            return Ok(());
+        }
+        let mut view = self.shared.view();
+        let at = view.segments.position_of(segment);
+        let Some(at) = at.filter(|_| view.inspection_generation == generation) else {
+            return Ok(());
+        };
+        let extent = view.extent(at);
+        let found = [Damage {
+            segment,
+            position: 0,
+            end: extent.length,
+            first_offset: segment,
+            next_offset: extent.next.unwrap_or(segment),
+            why: "the file is missing".to_owned(),
+        }];
+        let known = view.damages.of(segment).to_vec();
+        if extent.length > 0 && known != found {
+            view.damages.replace(segment, found.to_vec());
+            drop(view);
+            log_changes(&self.shared.path(segment, FileKind::Log), &known, &found);
+        }
+        Ok(())
     }
 
     /// Restores the damaged ranges recorded by an earlier run and requests a new inspection of

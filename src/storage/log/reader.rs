@@ -232,7 +232,11 @@ impl LogReader {
                 Err(ReadError::Storage(
                     StorageError::NotFound { .. } | StorageError::Corrupt { .. },
                 )) if attempt < ATTEMPTS => attempt += 1,
-                Err(error @ ReadError::Storage(StorageError::Corrupt { .. })) => {
+                Err(
+                    error @ ReadError::Storage(
+                        StorageError::NotFound { .. } | StorageError::Corrupt { .. },
+                    ),
+                ) => {
                     reader.shared.suspect(from);
                     return Err(error);
                 }

@@ -114,7 +114,11 @@ impl Log {
             }
         }
         for base in segments[kept..].iter().map(|it| it.base_offset) {
-            disk.link(&file(&self.shared.directory, base), &file(target, base))?;
+            match disk.link(&file(&self.shared.directory, base), &file(target, base)) {
+                // A missing file has no records to save, and must not block the replacement.
+                Err(error) if error.is_not_found() => {}
+                linked => linked?,
+            }
         }
         Ok(())
     }

@@ -31,7 +31,10 @@ impl LogReader {
         };
         // Compaction or a move may have replaced the segment during the first attempt.
         attempt().or_else(|_| attempt()).inspect_err(|error| {
-            if let ReadError::Storage(StorageError::Corrupt { .. }) = error {
+            if let ReadError::Storage(
+                StorageError::Corrupt { .. } | StorageError::NotFound { .. },
+            ) = error
+            {
                 self.current().suspect(from);
             }
         })
