@@ -254,6 +254,8 @@ with check("no schema id is issued twice after unclean elections"), \
     for old, new in ((one, two), (two, one)):
         old.stop()
         start(new)
+        # The last broker stops without a controlled shutdown, and is fenced shortly afterwards.
+        site.wait_for("milena topics --describe --unavailable-partitions", "_schemas")
         site.shell(ELECT)
         equal(schemas.register(new) + 1, schemas.register(new), "the next id")
 
