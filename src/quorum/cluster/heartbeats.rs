@@ -7,6 +7,8 @@
 //! controller fences the broker. Invariant: a stopping broker keeps serving until its leaderships
 //! have moved, unless no other broker can take them.
 
+use std::collections::VecDeque;
+use std::convert::Infallible;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -34,6 +36,8 @@ const INTERVAL_MIN: Duration = Duration::from_millis(50);
 /// The upper bound, because the controller holds a heartbeat until the next one, and the request
 /// times out after five seconds.
 const INTERVAL_MAX: Duration = Duration::from_secs(3);
+/// The most heartbeats whose responses are awaited. On a slow link, several are in flight.
+const HELD_MAX: usize = 16;
 /// The delay before retrying a failed heartbeat.
 const RETRY: Duration = Duration::from_millis(10);
 /// The timeout of a controlled shutdown in a fast cluster.
@@ -49,6 +53,24 @@ type OnFatal = Arc<dyn Fn(String) + Send + Sync>;
 
 /// The outcome of a heartbeat.
 type Response = Result<Result<(), Refusal>, ControllerUnavailable>;
+
+/// The heartbeats without a response, each with the time at which the next one was sent.
+type HeldHeartbeats<'a> = VecDeque<(LocalBoxFuture<'a, Response>, Instant)>;
+
+/// Awaits the responses to earlier heartbeats, for as long as it is polled. The controller holds
+/// each heartbeat, and responds to it when the next one arrives.
+async fn await_held(
+    held: &mut HeldHeartbeats<'_>,
+    responded: &watch::Sender<Instant>,
+) -> Infallible {
+    while let Some((oldest, replaced_at)) = held.front_mut() {
+        if let Ok(Ok(())) = oldest.await {
+            responded.send_replace(*replaced_at);
+        }
+        held.pop_front();
+    }
+    std::future::pending().await
+}
 
 /// The configured timing of a broker's session.
 #[derive(Debug, Clone, Copy)]
@@ -179,7 +201,7 @@ impl HeartbeatSender {
     }
 
     /// Renews the lease after each heartbeat response. A controller that has lost its majority
-    /// still responds, so the lease counts from the time at which a majority last confirmed it.
+    /// still responds, so the lease counts from no later than a majority last confirmed it.
     async fn renew_lease(
         &self,
         times: SessionTimes,
@@ -192,14 +214,15 @@ impl HeartbeatSender {
             let is_needed = self.controller.node.is_in_every_majority().await;
             lease.set_in_every_majority(is_needed);
             if let Ok(Ok(())) = timeout(times.timeout / 2, responses.changed()).await {
-                let responded_at = *responses.borrow_and_update();
+                let renewed_at = *responses.borrow_and_update();
+                let asked_at = Instant::now();
                 let status = self.controller.node.status_of_leader().await;
                 if let Some(silence) = majority_silence(&status) {
                     let is_current =
                         !lease.is_in_doubt() || self.catches_up(&status, times.interval).await;
                     lease.set_interrupted(!is_current);
                     if is_current || !lease.is_expired() {
-                        let age = responded_at.elapsed() + silence;
+                        let age = renewed_at.elapsed().max(asked_at.elapsed() + silence);
                         lease.renew(times.timeout.saturating_sub(age));
                     }
                 }
@@ -233,8 +256,8 @@ impl HeartbeatSender {
         self.image.load().version >= version
     }
 
-    /// Sends heartbeats until the broker must end, and publishes the time of each successful
-    /// response.
+    /// Sends heartbeats until the broker must end. For each successful response, it publishes when
+    /// the heartbeat was sent that has last renewed the session.
     async fn send_until_fatal(
         &self,
         interval: Duration,
@@ -242,7 +265,7 @@ impl HeartbeatSender {
         lease: &LeaderLease,
         on_fatal: OnFatal,
     ) {
-        let mut held: Option<LocalBoxFuture<'_, Response>> = None;
+        let mut held = HeldHeartbeats::new();
         let mut logged = None;
         loop {
             let fatal_error = self.controller.node.state().fatal_error.take();
@@ -254,29 +277,22 @@ impl HeartbeatSender {
                 sleep(interval).await;
                 continue;
             }
-            // The controller holds each heartbeat, and responds to it when the next one arrives.
-            let previous = held.take();
-            let await_previous = async {
-                if let Some(previous) = previous
-                    && let Ok(Ok(())) = previous.await
-                {
-                    responded.send_replace(Instant::now());
-                }
-                std::future::pending().await
-            };
+            let sent_at = Instant::now();
             let mut current = Box::pin(self.send_heartbeat(false));
             let response = tokio::select! {
                 biased;
                 response = timeout(interval, &mut current) => response,
-                never = await_previous => never,
+                never = await_held(&mut held, responded) => match never {},
             };
             let Ok(response) = response else {
-                held = Some(current);
+                held.push_back((current, Instant::now()));
+                held.drain(..held.len().saturating_sub(HELD_MAX));
                 continue;
             };
+            held.clear();
             match response {
                 Ok(Ok(())) => {
-                    responded.send_replace(Instant::now());
+                    responded.send_replace(sent_at);
                 }
                 Ok(Err(Refusal::StaleBrokerEpoch(_))) => {
                     let reason = format!(

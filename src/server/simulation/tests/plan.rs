@@ -237,6 +237,9 @@ impl Plan {
         plan.has_tiny_pools = false;
         plan.metadata_history = 0;
         plan.disable(Workload::Bursts);
+        // A disk that does two jobs a second cannot flush each write of the workloads.
+        plan.flushes &= !plan.slowness.has_slow_disks();
+        plan.remove_unsafe_combinations();
         plan
     }
 

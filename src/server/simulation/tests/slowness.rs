@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::health_rule::HealthCheck;
 use super::machines::Machines;
 use super::plan::{choose, host};
-use super::scenario::{BROKERS, Scenario, voter_config};
+use super::scenario::{BROKERS, Scenario, VOTERS, node_config, voter_config};
 use crate::simulation::{Node, Simulation};
 use milena_metadata::Image;
 use milena_wire::model::health::Kind;
@@ -41,6 +41,10 @@ impl Slowness {
 
     pub(super) fn is_slow(self) -> bool {
         !self.extend(Duration::ZERO).is_zero()
+    }
+
+    pub(super) fn has_slow_disks(self) -> bool {
+        self.disk_ms > 0
     }
 
     /// Returns the time allowed for something that takes at most `limit` in a fast cluster.
@@ -155,5 +159,28 @@ fn a_dead_controller_is_replaced_while_all_nodes_are_throttled() {
     replaces_a_dead_controller(Slowness {
         throttle_ms: 1_000,
         ..Slowness::default()
+    });
+}
+
+#[test]
+fn a_lease_is_renewed_although_a_round_trip_exceeds_the_heartbeat_interval() {
+    Simulation::run(1, async |simulation| {
+        let settings = [
+            ("controller.quorum.voters", VOTERS),
+            ("broker.heartbeat.interval.ms", "500"),
+        ];
+        let mut scenario = Scenario::new(&simulation, "broker");
+        scenario
+            .start(|id| node_config(&host(id as usize), id, &settings))
+            .await;
+        let slowness = Slowness {
+            round_trip_ms: 1_000,
+            ..Slowness::default()
+        };
+        slowness.apply_to_links(&simulation, &[1, 2, 3]);
+        scenario.pass_seconds(30).await;
+        for id in BROKERS {
+            assert_eq!(scenario.readiness(id).await, (200, "ready".to_owned()));
+        }
     });
 }
