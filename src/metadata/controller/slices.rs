@@ -6,8 +6,9 @@
 
 use super::requests::{Reply, Request};
 
-/// The most work in one slice, in items. Planning one item takes a few microseconds.
-const SLICE_ITEMS: usize = 4_000;
+/// The most work in one slice, in items. Planning and replaying a slice must fit between two
+/// heartbeats even with a tenth of a core.
+const SLICE_ITEMS: usize = 1_000;
 /// A configuration value of this many bytes takes as long to check as one item.
 const BYTES_PER_ITEM: usize = 50;
 

@@ -28,7 +28,7 @@ const ROUND_INTERVAL: Duration = Duration::from_millis(50);
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 const FIRST_LOG_DELAY: Duration = Duration::from_secs(3);
 
-const ALL_VOTERS_RESPOND: &str = "a majority of voters with their metadata log; all voters respond, but those that lost their log cannot vote; reattach their original disks, never a backup, or see `milena storage recover-quorum --help`";
+const ALL_VOTERS_RESPOND: &str = "an election, which takes longer on slow links and disks; all voters respond, but those that lost their log cannot vote; only if disks were lost, reattach the original ones, never a backup, or see `milena storage recover-quorum --help`";
 
 /// The nodes that are being waited for, and the schedule for logging them.
 pub(super) struct MissingNodes {

@@ -27,6 +27,8 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_millis(700);
 /// How long a former leader keeps rejecting in-flight requests after a transfer. If it closed the
 /// connections instead, their outcome would be unknown to the callers.
 const REDIRECT_TIME: Duration = Duration::from_millis(50);
+/// The longest pause of a leader's heartbeats. It exceeds the highest adapted leader timeout.
+const PAUSE_MAX: Duration = Duration::from_secs(20);
 /// An id that no node has.
 const NO_NODE: u64 = u64::MAX;
 
@@ -54,9 +56,10 @@ pub(super) fn spawn_timers(raft: Raft, state: Rc<State>, catch_up: Rc<CatchUp>) 
             let is_running = match duty {
                 Duty::None => server.changed().await.is_ok(),
                 Duty::SendHeartbeats => {
-                    let heartbeat_sent = raft.trigger().heartbeat().await.is_ok();
+                    let is_running =
+                        binds_minority(&raft, &state) || raft.trigger().heartbeat().await.is_ok();
                     let changed = timeout(heartbeat, server.changed()).await;
-                    heartbeat_sent && changed.unwrap_or(Ok(())).is_ok()
+                    is_running && changed.unwrap_or(Ok(())).is_ok()
                 }
                 Duty::Campaign(vote) => {
                     let wake_at = timer.next_check();
@@ -89,6 +92,23 @@ fn duty(now: &ServerMetrics) -> Duty {
         return Duty::None;
     }
     Duty::Campaign(now.vote)
+}
+
+/// Whether this leader has lost its majority, but a minority has responded recently. Further
+/// heartbeats would keep that minority from electing a leader with the voters that this one cannot
+/// reach. Each pause is twice as long as the previous one, because the followers' timeouts grow.
+fn binds_minority(raft: &Raft, state: &State) -> bool {
+    let silence = majority_silence(raft).filter(|it| *it > state.timeouts.majority_silence());
+    let Some(pause) = silence.map(|silence| (silence / 2).min(PAUSE_MAX)) else {
+        return false;
+    };
+    let metrics = raft.metrics();
+    let now = metrics.borrow_watched();
+    let last_response = |id: u64| *now.heartbeat.as_ref()?.get(&id)?;
+    let others = now.membership_config.voter_ids().filter(|id| *id != now.id);
+    others
+        .filter_map(last_response)
+        .any(|at| at.elapsed() < pause)
 }
 
 /// Decides when a voter starts an election.

@@ -13,6 +13,12 @@ use tokio::time::Instant;
 use super::types::LeaderId;
 use crate::timeouts::{HEARTBEAT_INTERVAL, Timeouts};
 
+/// A request with this many records keeps the leader's thread busy, and more may follow.
+const MANY_RECORDS: usize = 1_000;
+/// How long after such a request the leader is not replaced. Its late heartbeats raise the timeout
+/// meanwhile, if it is short of CPU.
+const BUSY_TIME: Duration = Duration::from_secs(3);
+
 /// The last time that this node responded to a leader.
 #[derive(Debug, Clone, Copy)]
 struct Contact {
@@ -38,6 +44,7 @@ pub(super) struct LeaderWatch {
     /// The leader before the current one. A late request of it shows that it was only slow.
     former: Cell<Option<Contact>>,
     requests_in_progress: Cell<usize>,
+    busy_until: Cell<Option<Instant>>,
     vote: Cell<VoteFlush>,
 }
 
@@ -48,8 +55,11 @@ pub(super) struct LeaderRequest<'a> {
 }
 
 impl LeaderRequest<'_> {
-    /// Records that its sender is the current leader.
-    pub(super) fn accept(self) {
+    /// Records that its sender is the current leader, and how many records it has sent.
+    pub(super) fn accept(self, records: usize) {
+        if records >= MANY_RECORDS {
+            self.watch.busy_until.set(Some(Instant::now() + BUSY_TIME));
+        }
         let contact = Contact {
             leader: self.leader,
             at: Instant::now(),
@@ -124,7 +134,7 @@ impl LeaderWatch {
         } else {
             self.current.get()?.at
         };
-        Some(last_contact + self.timeouts.leader())
+        Some(last_contact + self.timeouts.leader()).max(self.busy_until.get())
     }
 
     /// Returns when the election times out in which this node has last voted.
@@ -157,30 +167,42 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_slow_flush_is_neither_silence_nor_lateness() {
         let watch = LeaderWatch::default();
-        watch.begin_request(leader(1, 1)).accept();
+        watch.begin_request(leader(1, 1)).accept(0);
         let flushing = watch.begin_request(leader(1, 1));
         sleep(5 * SECOND).await;
         assert_eq!(time_left(&watch), Some(700));
-        flushing.accept();
-        watch.begin_request(leader(1, 1)).accept();
+        flushing.accept(0);
+        watch.begin_request(leader(1, 1)).accept(0);
         assert_eq!(time_left(&watch), Some(700));
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_replaced_leader_raises_the_timeout_only_if_it_was_alive() {
         let watch = LeaderWatch::default();
-        watch.begin_request(leader(1, 1)).accept();
+        watch.begin_request(leader(1, 1)).accept(0);
         sleep(SECOND).await;
-        watch.begin_request(leader(2, 2)).accept();
+        watch.begin_request(leader(2, 2)).accept(0);
         assert_eq!(time_left(&watch), Some(700));
         drop(watch.begin_request(leader(1, 1)));
         assert_eq!(time_left(&watch), Some(950));
     }
 
     #[tokio::test(start_paused = true)]
+    async fn a_leader_gets_more_time_directly_after_a_large_change() {
+        let watch = LeaderWatch::default();
+        watch.begin_request(leader(1, 1)).accept(MANY_RECORDS);
+        assert_eq!(time_left(&watch), Some(3_000));
+        for _ in 0..15 {
+            sleep(HEARTBEAT_INTERVAL).await;
+            watch.begin_request(leader(1, 1)).accept(1);
+        }
+        assert_eq!(time_left(&watch), Some(700));
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn a_leader_that_asks_for_votes_again_no_longer_leads() {
         let watch = LeaderWatch::default();
-        watch.begin_request(leader(5, 1)).accept();
+        watch.begin_request(leader(5, 1)).accept(0);
         watch.note_candidate(leader(5, 1));
         watch.note_candidate(leader(6, 2));
         assert_eq!(time_left(&watch), Some(700));

@@ -25,7 +25,7 @@ use super::safeguards::{CatchUp, CommitGuard};
 use super::state::State;
 use super::state_machine::Raft;
 use super::stored::{SnapshotHead, StoredEntry, StoredLogId, StoredVote};
-use super::types::{LogId, QuorumTypes, Snapshot, Vote};
+use super::types::{LogId, QuorumTypes, Snapshot, Vote, record_count};
 use milena_actors::runtime::probe::{self, Point};
 use milena_wire::codec::VALUE_LENGTH_MAX;
 
@@ -211,6 +211,7 @@ impl RequestHandler {
         let ids = request.entries.iter().map(|entry| entry.log_id);
         let ids: Vec<LogId> = request.prev_log_id.into_iter().chain(ids).collect();
         let has_entries = !request.entries.is_empty();
+        let records = request.entries.iter().map(record_count).sum();
         self.check_leader(leader, &ids).await?;
         let committed = request.leader_commit;
         let appended = match self.raft.append_entries(request).await? {
@@ -229,7 +230,7 @@ impl RequestHandler {
             AppendEntriesResponse::HigherVote(vote) => Appended::HigherVote(vote.into()),
         };
         if !matches!(appended, Appended::HigherVote(_)) {
-            contact.accept();
+            contact.accept(records);
         }
         Ok(PeerResponse::Appended(appended))
     }

@@ -4,8 +4,8 @@
 use std::fmt;
 use std::sync::Arc;
 
-use openraft::BasicNode;
 use openraft::type_config::alias;
+use openraft::{BasicNode, EntryPayload};
 
 use super::runtime::Runtime;
 use milena_metadata::MetadataRecord;
@@ -46,4 +46,12 @@ pub(super) type ServerMetrics = openraft::metrics::RaftServerMetrics<QuorumTypes
 /// Converts openraft's node id to a broker id.
 pub(super) fn broker_id(id: u64) -> BrokerId {
     i32::try_from(id).map_or(BrokerId::NONE, BrokerId)
+}
+
+/// Returns the number of metadata records in an entry.
+pub(super) fn record_count(entry: &Entry) -> usize {
+    match &entry.payload {
+        EntryPayload::Normal(records) => records.0.len(),
+        EntryPayload::Blank | EntryPayload::Membership(_) => 0,
+    }
 }

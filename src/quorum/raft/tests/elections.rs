@@ -113,3 +113,23 @@ fn slow_flushes_start_no_election_and_do_not_prevent_one() {
         });
     }
 }
+
+#[test]
+fn a_leader_that_reaches_only_a_minority_lets_the_others_elect() {
+    for (seed, outage_ms) in seeds(4).zip([0, 120_000].into_iter().cycle()) {
+        simulate(seed, async |mut cluster| {
+            let leader = cluster.form(5).await;
+            cluster.commit(1).await;
+            wait(1_000).await;
+            let [dead, unreached, late] = [0, 1, 2].map(|step| (leader + step) % 5 + 1);
+            cluster.crash(dead).await;
+            cluster.crash(late).await;
+            cluster.network.cut(leader, unreached);
+            cluster.network.cut(leader, late);
+            wait(outage_ms).await;
+            cluster.start(late);
+            wait(25_000).await;
+            assert_ne!(cluster.leader(ms(0)).await, leader, "seed {seed}");
+        });
+    }
+}

@@ -22,6 +22,7 @@ struct State {
     random: SplitMix64,
     nodes: BTreeMap<u64, Addr<QuorumActor>>,
     cut_off: BTreeSet<u64>,
+    cut_links: BTreeSet<(u64, u64)>,
     /// The percentage of messages that are lost.
     lost: u64,
     /// The delay that is added to each message.
@@ -40,6 +41,7 @@ impl Network {
             random: SplitMix64::new(seed),
             nodes: BTreeMap::new(),
             cut_off: BTreeSet::new(),
+            cut_links: BTreeSet::new(),
             lost: 0,
             delay: Duration::ZERO,
             recorded: None,
@@ -66,9 +68,17 @@ impl Network {
         self.0.borrow_mut().cut_off.insert(node);
     }
 
+    /// Drops all messages between two nodes.
+    pub(super) fn cut(&self, one: i32, other: i32) {
+        let [one, other] = [one, other].map(|node| voter_id(BrokerId(node)));
+        let cut_links = &mut self.0.borrow_mut().cut_links;
+        cut_links.extend([(one, other), (other, one)]);
+    }
+
     /// Ends all partitions.
     pub(super) fn heal(&self) {
         self.0.borrow_mut().cut_off.clear();
+        self.0.borrow_mut().cut_links.clear();
     }
 
     pub(super) fn lose(&self, percent: u64) {
@@ -94,7 +104,8 @@ impl Network {
         let delay = self.0.borrow().delay + Duration::from_millis(delay);
         tokio::time::sleep(delay).await;
         let is_cut = |node| self.0.borrow().cut_off.contains(&node);
-        if is_lost || is_cut(from) || is_cut(to) {
+        let is_link_cut = self.0.borrow().cut_links.contains(&(from, to));
+        if is_lost || is_link_cut || is_cut(from) || is_cut(to) {
             std::future::pending().await
         }
     }
