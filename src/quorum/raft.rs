@@ -121,17 +121,29 @@ pub struct QuorumDescription {
     pub silent_ms: BTreeMap<BrokerId, u64>,
 }
 
-/// The key of [`QuorumDescription::disk_delay`] in `silent_ms`. Earlier releases decode the
-/// description, so it cannot gain a field.
+// Earlier releases decode the description, so it cannot gain a field. The describing node's own
+// durations are in `silent_ms`, under keys that no node has.
 const OWN_DISK: BrokerId = BrokerId::NONE;
+const OWN_STEP: BrokerId = BrokerId(-2);
 
 impl QuorumDescription {
     /// Returns how long the describing node has been waiting for its metadata disk, if it is.
     pub fn disk_delay(&self) -> Option<Duration> {
-        self.silent_ms
-            .get(&OWN_DISK)
-            .copied()
-            .map(Duration::from_millis)
+        self.duration(OWN_DISK)
+    }
+
+    /// Returns the describing node's [`Timeouts::delay`]. Earlier releases do not report it.
+    pub fn step_delay(&self) -> Option<Duration> {
+        self.duration(OWN_STEP)
+    }
+
+    fn duration(&self, key: BrokerId) -> Option<Duration> {
+        self.silent_ms.get(&key).copied().map(Duration::from_millis)
+    }
+
+    fn set_duration(&mut self, key: BrokerId, duration: Duration) {
+        let ms = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
+        self.silent_ms.insert(key, ms);
     }
 
     /// Returns the host and port of a member, if it has an address.
@@ -365,9 +377,9 @@ impl Handler<QuorumStatus> for QuorumActor {
         let described = self.raft.as_ref().map(engine::describe);
         let mut described = described.unwrap_or_default();
         if let Some(delay) = self.disk.delay() {
-            let ms = u64::try_from(delay.as_millis()).unwrap_or(u64::MAX);
-            described.silent_ms.insert(OWN_DISK, ms);
+            described.set_duration(OWN_DISK, delay);
         }
+        described.set_duration(OWN_STEP, self.config.timeouts.delay());
         MessageResult(described)
     }
 }

@@ -28,7 +28,8 @@ pub(super) async fn stalled_voters(view: &BrokerView) -> BTreeSet<BrokerId> {
     let (Some(before), Some(controller)) = (before, view.controller.upgrade()) else {
         return BTreeSet::new();
     };
-    let deadline = Instant::now() + view.extend(WRITE_TIMEOUT, 3);
+    let step = view.voter_delay(&before);
+    let deadline = Instant::now() + WRITE_TIMEOUT + step * 3;
     // A client's request that changes nothing commits an empty entry, in every release.
     let request = Request::DeleteAcls {
         filters: Vec::new(),
@@ -52,7 +53,7 @@ pub(super) async fn stalled_voters(view: &BrokerView) -> BTreeSet<BrokerId> {
         behind.extend(quorum.leader.filter(|_| is_writing));
         let is_awaited = |id: &BrokerId| {
             let silence = quorum.silent_ms.get(id).copied().map(Duration::from_millis);
-            quorum.leader == Some(*id) || silence.is_some_and(|it| it < view.extend(SILENCE_MAX, 2))
+            quorum.leader == Some(*id) || silence.is_some_and(|it| it < SILENCE_MAX + step * 2)
         };
         if Instant::now() >= deadline || !behind.iter().any(is_awaited) {
             return behind;

@@ -351,6 +351,13 @@ impl BrokerView {
         base + self.delay().min(DELAY_MAX) * steps
     }
 
+    /// Returns the time of one step between the leader and its voters. Only the leader measures
+    /// the delays of all of them.
+    pub(in crate::monitoring) fn voter_delay(&self, quorum: &QuorumDescription) -> Duration {
+        let of_leader = quorum.step_delay().unwrap_or_default();
+        self.delay().max(of_leader).min(DELAY_MAX)
+    }
+
     /// Returns the notice that this node has raised its timeouts considerably, if it has.
     fn slowness(&self) -> Option<Problem> {
         let node = self.broker;
@@ -397,7 +404,7 @@ impl BrokerView {
 
     /// Waits briefly until the image reaches the high watermark of `quorum`.
     async fn metadata_of(&self, quorum: &QuorumDescription) -> (QuorumFacts, Arc<Image>) {
-        let quorum = quorum_facts(quorum, self.extend(Duration::ZERO, 2));
+        let quorum = quorum_facts(quorum, self.voter_delay(quorum) * 2);
         let applied = async {
             while quorum.leader.is_some() && self.image.load().version < quorum.committed {
                 sleep(APPLY_POLL_INTERVAL).await;
