@@ -99,8 +99,8 @@ impl Finished {
 
 /// Returns the retention for the ids of the largest holders, or `None` if the `normal` one applies.
 ///
-/// It falls geometrically to `min` as the limit fills up. All shards compute the same value, so the
-/// broker's oldest ids expire first without any coordination.
+/// It falls geometrically to `min` as the limit fills up. Each shard applies it to its own ids,
+/// oldest first, without any coordination.
 pub fn early_retention(level: Level, normal: Duration, min: Duration) -> Option<Duration> {
     let filled = level.used as f64 / level.max.max(1) as f64;
     let pressure = (filled - PRESSURE_START) / (PRESSURE_END - PRESSURE_START);
