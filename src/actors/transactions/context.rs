@@ -12,7 +12,7 @@ use crate::partition::host::PartitionRouter;
 use crate::partition::settings::SettingsSource;
 use crate::runtime::clock::Clock;
 use crate::runtime::panic_watch::OnPanic;
-use milena_wire::model::{BrokerId, TRANSACTION_STATE, Uuid};
+use milena_wire::model::{BrokerId, TRANSACTION_STATE, Timestamp, Uuid};
 
 /// The configuration of the transaction coordinator.
 #[derive(Clone)]
@@ -61,5 +61,10 @@ impl TransactionContext {
             settings,
             markers: Markers::new(markers),
         }
+    }
+
+    /// Returns the time to store, with which nothing expires early under the next coordinator.
+    pub(super) fn wall(&self) -> Timestamp {
+        self.settings.hold.majority_time().stamp(self.clock)
     }
 }

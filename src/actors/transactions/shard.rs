@@ -113,7 +113,7 @@ impl TransactionShardActor {
             // Reply without waiting for a commit, because a stuck commit may be the thing to
             // explain.
             call.slot.reply(self.explain(&id, named));
-            return self.compact(&id, self.context.clock.wall());
+            return self.compact(&id, self.context.wall());
         }
         let until = call.until;
         if let Some(entry) = self.ids.get_mut(&id) {
@@ -127,7 +127,7 @@ impl TransactionShardActor {
         let Some(entry) = self.ids.get(id) else {
             return Reply::Failed(TransactionError::TransactionalIdNotFound);
         };
-        let wall = self.context.clock.wall();
+        let wall = self.context.wall();
         let missing = self.context.markers.missing(id);
         match entry.transaction.explain(id, wall, &missing, named) {
             Ok(mut explanation) => {
@@ -150,7 +150,7 @@ impl TransactionShardActor {
 
     /// Processes the queued requests of a transactional id as far as possible.
     fn process_queue(&mut self, id: &Arc<str>, ctx: &mut Context<Self>) {
-        let wall = self.context.clock.wall();
+        let wall = self.context.wall();
         let Some(entry) = self.ids.get_mut(id) else {
             return;
         };
@@ -225,7 +225,7 @@ impl TransactionShardActor {
             // The producer retries, and other transactions end meanwhile.
             return self.reject(step, TransactionError::ConcurrentTransactions, ctx);
         }
-        let wall = self.context.clock.wall();
+        let wall = self.context.wall();
         self.appends.push(step, &encoded, None, wall);
         self.append_next(ctx);
     }
@@ -379,7 +379,7 @@ impl TransactionShardActor {
 
     /// Completes a transaction whose markers are all written.
     fn complete(&mut self, id: &Arc<str>, ctx: &mut Context<Self>) {
-        let wall = self.context.clock.wall();
+        let wall = self.context.wall();
         if let Some(step) = self
             .ids
             .get_mut(id)
@@ -464,7 +464,7 @@ impl Shard for TransactionShardActor {
             );
         }
         self.appended = loaded.end;
-        let wall = self.context.clock.wall();
+        let wall = self.context.wall();
         let quota = self.context.settings.quota.clone();
         let decisions = quota.decisions().clone();
         for (id, mut transaction) in transactions {
@@ -493,8 +493,8 @@ impl Actor for TransactionShardActor {
         let settings = &self.context.settings;
         ctx.run_interval(settings.time_out_interval, |shard, ctx| {
             shard.expire_held_replies();
-            let clock = shard.context.clock;
-            shard.sweep(ctx, |entry, id| entry.time_out(id, clock));
+            let context = Rc::clone(&shard.context);
+            shard.sweep(ctx, |entry, id| entry.time_out(id, &context));
             shard.make_room(ctx);
         });
         let expiration = settings.expiration;
@@ -534,7 +534,7 @@ impl Handler<ListTransactions> for TransactionShardActor {
             Some(error) => slot.reply(Err(error)),
             None if self.log.is_resigned() => {}
             None => {
-                let wall = self.context.clock.wall();
+                let wall = self.context.wall();
                 let compact = self.compact.transactions();
                 let list = self
                     .ids

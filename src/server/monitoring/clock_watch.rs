@@ -20,6 +20,9 @@ const TRUSTED_INTERVAL: Duration = Duration::from_secs(300);
 const ALONE_TIME: Duration = Duration::from_secs(600);
 /// A comparison that fails for this long is a problem.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
+/// The timeout of a comparison doubles from the first value to the second while no broker responds.
+/// It stays well below the tolerance, because it adds to the measured difference.
+const TIMEOUTS: [Duration; 2] = [Duration::from_millis(1_500), Duration::from_secs(12)];
 const PEERS_MAX: usize = 4;
 
 #[derive(Debug, PartialEq, Eq)]
@@ -59,11 +62,11 @@ async fn compare_with_peers(
     reporter: &Reporter,
     view: &BrokerView,
     origin: Timestamp,
+    timeout: Duration,
 ) -> Comparison {
     let mut peers = view.other_brokers();
     peers.truncate(PEERS_MAX);
-    let statuses = reporter.statuses(peers, None).await.unwrap_or_default();
-    let times = Vec::from_iter(statuses.values().map(|it| it.time));
+    let times = reporter.times(peers, timeout).await;
     let own = view.clock.wall_from(origin);
     let comparison = compare(own, &times);
     let majority = view.hold.majority_time();
@@ -82,8 +85,9 @@ async fn compare_with_peers(
 /// Sets the majority's time during a start. [`run`] tries again if no broker responds.
 pub(super) async fn learn_majority_time(reporter: &Reporter, view: &BrokerView) {
     if !view.other_brokers().is_empty() {
-        let comparison = compare_with_peers(reporter, view, view.clock.origin());
-        let _ = tokio::time::timeout(INTERVAL, comparison).await;
+        // The first request also has to connect and to authenticate.
+        let timeout = view.extend(INTERVAL, 6);
+        compare_with_peers(reporter, view, view.clock.origin(), timeout).await;
     }
 }
 
@@ -94,6 +98,8 @@ pub(super) async fn run(reporter: Reporter, view: Arc<BrokerView>) {
     let mut next_comparison = clock.now();
     let mut alone_since = clock.now();
     let mut rejected_origin: Option<Timestamp> = None;
+    let [shortest, longest] = TIMEOUTS;
+    let mut timeout = shortest;
     loop {
         tokio::time::sleep(INTERVAL).await;
         view.hold.majority_time().refresh(clock);
@@ -117,7 +123,12 @@ pub(super) async fn run(reporter: Reporter, view: Arc<BrokerView>) {
         let origin = clock.origin();
         let was_rejected =
             rejected_origin.is_some_and(|it| it.0.abs_diff(origin.0) <= CLOCK_TOLERANCE_MS);
-        match compare_with_peers(&reporter, &view, origin).await {
+        let comparison = compare_with_peers(&reporter, &view, origin, timeout).await;
+        timeout = match comparison {
+            Comparison::NoResponse if has_peers => (timeout * 2).min(longest),
+            _ => shortest,
+        };
+        match comparison {
             Comparison::Differs(lead_ms) => {
                 view.hold.set_clock_trust(ClockTrust::None);
                 rejected_origin = Some(origin);

@@ -66,6 +66,8 @@ pub(crate) enum Query {
     Status(Option<(String, i32)>),
     /// Fills `status`. The sender has a full disk, and needs its leaders to apply retention.
     SpaceNeeded,
+    /// Fills only the time in `status`, which needs no disk.
+    Time,
     /// Fills `logs`, in the order of the targets.
     Logs(Vec<Target>),
     /// Fills `next_records`, in the order of the targets.
@@ -203,6 +205,7 @@ impl Reporter {
                 }
                 report.status = self.own_status(&view, None).await;
             }
+            Query::Time => report.status.time = Some(view.clock.wall()),
             Query::Logs(targets) => {
                 report.logs = targets.iter().map(|it| probe::log(&view, it)).collect()
             }
@@ -265,7 +268,11 @@ impl Reporter {
             Query::Group(group) => report.group = lag.groups.get(group.as_str()).cloned(),
             Query::EndOffsets(topic) => report.end_offsets = end_offsets(view, topic),
             // `compute` serves these without a thread.
-            Query::Status(_) | Query::SpaceNeeded | Query::Logs(_) | Query::NextRecords(_) => {}
+            Query::Status(_)
+            | Query::SpaceNeeded
+            | Query::Time
+            | Query::Logs(_)
+            | Query::NextRecords(_) => {}
         }
         report
     }

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::coordinator::quota::{ENTRY_BYTES, QuotaPermit};
-use crate::runtime::clock::Clock;
 use crate::runtime::gather::Slot;
 use crate::transactions::context::TransactionContext;
 use crate::transactions::messages::TransactionCall;
@@ -156,11 +155,11 @@ impl TransactionEntry {
     }
 
     /// Plans an abort if the open transaction has timed out.
-    pub(super) fn time_out(&mut self, id: &Arc<str>, clock: Clock) -> Option<Step> {
-        if self.is_storing || self.deadline? > clock.now() {
+    pub(super) fn time_out(&mut self, id: &Arc<str>, context: &TransactionContext) -> Option<Step> {
+        if self.is_storing || self.deadline? > context.clock.now() {
             return None;
         }
-        let now = clock.wall();
+        let now = context.wall();
         let value = self.transaction.time_out(now)?;
         self.transaction.record_timeout(value.timeout_ms, now);
         log::info!(

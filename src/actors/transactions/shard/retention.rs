@@ -30,7 +30,7 @@ const FULL_COMPACTION_PERCENT: usize = 75;
 const ROUND_PART: usize = 16;
 const ROUND_IDS_MAX: usize = 256;
 const ROUND_PAUSE: Duration = Duration::from_millis(100);
-/// How often refused requests can make a shard search for room.
+/// How often new ids can make a shard search for room.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
 
 struct CompactId {
@@ -86,28 +86,31 @@ impl TransactionShardActor {
             return Err(TransactionError::ProducerFenced);
         }
         let bytes = quota_bytes(id, None);
-        if !permit.try_add(bytes) {
-            let now = self.context.clock.now();
-            if self
-                .compact
-                .searched
-                .is_none_or(|at| at + SEARCH_INTERVAL <= now)
-            {
-                self.compact.searched = Some(now);
-                self.make_room(ctx);
+        let is_admitted = permit.try_add(bytes);
+        // If only a refusal did this, one shard would give up new ids while others keep old ones.
+        if !is_admitted || permit.level().percent() >= FULL_COMPACTION_PERCENT {
+            self.search_for_room(ctx);
+        }
+        if !is_admitted && !permit.try_add(bytes) {
+            if self.compact.is_expiring {
+                return Err(TransactionError::ConcurrentTransactions);
             }
-            if !permit.try_add(bytes) {
-                if self.compact.is_expiring {
-                    return Err(TransactionError::ConcurrentTransactions);
-                }
-                quota.bytes.count_refusal();
-                return Err(TransactionError::TooManyIds);
-            }
+            quota.bytes.count_refusal();
+            return Err(TransactionError::TooManyIds);
         }
         let transaction = Transaction::default();
         let entry = TransactionEntry::new(transaction, Offset::ZERO, permit, quota.decisions());
         self.ids.insert(Arc::clone(id), entry);
         Ok(())
+    }
+
+    fn search_for_room(&mut self, ctx: &mut Context<Self>) {
+        let now = self.context.clock.now();
+        let searched = self.compact.searched;
+        if searched.is_none_or(|at| at + SEARCH_INTERVAL <= now) {
+            self.compact.searched = Some(now);
+            self.make_room(ctx);
+        }
     }
 
     /// Whether this coordinator has expired ids of a family early, or an earlier one may have.
@@ -159,7 +162,7 @@ impl TransactionShardActor {
         if self.context.settings.quota.level().percent() < COMPACTION_PERCENT {
             return;
         }
-        let now = self.context.clock.wall();
+        let now = self.context.wall();
         for id in Vec::from_iter(self.ids.keys().cloned()) {
             self.compact(&id, now);
         }

@@ -23,7 +23,7 @@ use milena_quorum::raft::{QuorumDescription, QuorumReplica, QuorumStatus};
 use milena_settings::key;
 use milena_wire::CollectTree as _;
 use milena_wire::model::health::{ClusterHealth, Kind, NodeVersions, Problem, Severity};
-use milena_wire::model::{BrokerId, TopicPartition};
+use milena_wire::model::{BrokerId, Timestamp, TopicPartition};
 use milena_wire::release;
 
 /// The timeout for the response of the quorum's leader.
@@ -145,7 +145,9 @@ impl Reporter {
 
     async fn query_all(&self, view: &BrokerView) -> Option<Responses> {
         let brokers = view.image.load().brokers.keys().copied().collect();
-        self.query(brokers, Query::Status(None), true).await
+        // A health check must not take a distant broker for one that does not respond.
+        let limit = view.extend(STATUS_TIMEOUT, 2);
+        self.query(brokers, Query::Status(None), true, limit).await
     }
 
     /// Returns the problems of the dedicated controllers that respond, which can include this node.
@@ -236,11 +238,8 @@ impl Reporter {
         brokers: Vec<BrokerId>,
         partition: Option<(String, i32)>,
     ) -> Option<Statuses> {
-        Some(
-            self.query(brokers, Query::Status(partition), false)
-                .await?
-                .brokers,
-        )
+        let query = self.query(brokers, Query::Status(partition), false, STATUS_TIMEOUT);
+        Some(query.await?.brokers)
     }
 
     /// Like [`statuses`](Reporter::statuses), and makes these brokers apply retention.
@@ -248,11 +247,19 @@ impl Reporter {
         &self,
         brokers: Vec<BrokerId>,
     ) -> Option<Statuses> {
-        Some(
-            self.query(brokers, Query::SpaceNeeded, false)
-                .await?
-                .brokers,
-        )
+        let query = self.query(brokers, Query::SpaceNeeded, false, STATUS_TIMEOUT);
+        Some(query.await?.brokers)
+    }
+
+    /// Returns the time of each broker that responds within `limit`. Earlier releases send none.
+    pub(in crate::monitoring) async fn times(
+        &self,
+        brokers: Vec<BrokerId>,
+        limit: Duration,
+    ) -> Vec<Option<Timestamp>> {
+        let responses = self.query(brokers, Query::Time, false, limit).await;
+        let statuses = responses.unwrap_or_default().brokers;
+        statuses.values().map(|it| it.time).collect()
     }
 
     async fn query(
@@ -260,13 +267,9 @@ impl Reporter {
         brokers: Vec<BrokerId>,
         query: Query,
         has_controllers: bool,
+        limit: Duration,
     ) -> Option<Responses> {
         let (reply, statuses) = oneshot::channel();
-        // A health check must not take a distant broker for one that does not respond.
-        let limit = match self.view.load_full() {
-            Some(view) if has_controllers => view.extend(STATUS_TIMEOUT, 2),
-            _ => STATUS_TIMEOUT,
-        };
         let request = Collect {
             brokers,
             query,
