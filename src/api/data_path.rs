@@ -19,6 +19,7 @@ use super::fetch_session::FetchSessions;
 use super::growth_memory::GrowthMemory;
 use super::known_bounds::KnownBounds;
 use crate::description_turns::DescriptionTurns;
+use crate::transactions::write_txn_markers::MarkerTimeouts;
 use milena_actors::partition::host::PartitionRouter;
 use milena_actors::partition::settings::SettingsSource;
 use milena_actors::runtime::alarm::Alarm;
@@ -110,6 +111,7 @@ pub struct DataPath {
     /// Fetch sessions of this arbiter's connections.
     pub sessions: RefCell<FetchSessions>,
     pub(crate) bounds: RefCell<KnownBounds>,
+    pub(crate) marker_timeouts: MarkerTimeouts,
     pub producer_ids: ProducerIds,
     random: Box<dyn Fn() -> u32>,
     /// Warnings about FindCoordinator requests for an unsupported coordinator type.
@@ -144,6 +146,7 @@ impl DataPath {
         DataPath {
             sessions: RefCell::new(sessions),
             bounds: RefCell::default(),
+            marker_timeouts: MarkerTimeouts::default(),
             producer_ids: ProducerIds::default(),
             random,
             coordinator_warnings: RateLimitedWarnings::new("milena::api", Duration::from_secs(60)),

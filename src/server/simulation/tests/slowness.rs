@@ -9,8 +9,13 @@ use super::plan::{choose, host};
 use super::scenario::{BROKERS, Scenario, VOTERS, node_config, voter_config};
 use crate::simulation::{Node, Simulation};
 use milena_metadata::Image;
+use milena_wire::message;
 use milena_wire::model::health::Kind;
 use milena_wire::model::{BrokerId, ErrorCode};
+use milena_wire::protocol::messages::WriteTxnMarkersRequest;
+use milena_wire::protocol::messages::write_txn_markers_request::{
+    WritableTxnMarker, WritableTxnMarkerTopic,
+};
 
 /// What is slow for a whole trial. Zero means fast.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -181,6 +186,38 @@ fn a_lease_is_renewed_although_a_round_trip_exceeds_the_heartbeat_interval() {
         scenario.pass_seconds(30).await;
         for id in BROKERS {
             assert_eq!(scenario.readiness(id).await, (200, "ready".to_owned()));
+        }
+    });
+}
+
+#[test]
+fn a_retried_marker_succeeds_although_replication_takes_longer_than_the_first_timeout() {
+    Simulation::run(1, async |simulation| {
+        let scenario = Scenario::with_topic(&simulation).await;
+        scenario.create_assigned_topic("far", &[&BROKERS]).await;
+        let slowness = Slowness {
+            round_trip_ms: 2_200,
+            ..Slowness::default()
+        };
+        slowness.apply_to_links(&simulation, &[1, 2, 3]);
+        scenario.pass_seconds(60).await;
+        let topic = message!(WritableTxnMarkerTopic {
+            name: "far".into(),
+            partition_indexes: vec![0],
+        });
+        let request = message!(WriteTxnMarkersRequest {
+            markers: vec![message!(WritableTxnMarker {
+                producer_id: 7,
+                topics: vec![topic],
+            })],
+        });
+        let leader = scenario.broker(1).image().topic("far").unwrap().partitions[0].leader;
+        let connection = scenario.connect(leader.0, 9092);
+        for expected in [ErrorCode::RequestTimedOut, ErrorCode::None] {
+            let response = connection.send(request.clone()).await.unwrap();
+            let code = response.markers[0].topics[0].partitions[0].error_code;
+            assert_eq!(code, expected.code());
+            scenario.pass_seconds(5).await;
         }
     });
 }
