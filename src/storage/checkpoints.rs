@@ -11,7 +11,7 @@ use super::checkpoint::{
     CLEANER_CHECKPOINT, HIGH_WATERMARK_CHECKPOINT, LOG_START_CHECKPOINT, RECOVERY_POINT_CHECKPOINT,
     read_offsets, write_offsets,
 };
-use super::disk::Disk;
+use super::disk::{Disk, OpenMode};
 use super::leader_epochs::LeaderEpochs;
 use super::log_dir::{self, DirectoryRole};
 use milena_wire::model::{Offset, TopicPartition};
@@ -51,7 +51,7 @@ impl Checkpoints {
             high_watermarks: tolerant(HIGH_WATERMARK_CHECKPOINT)?.unwrap_or_default(),
             cleaned: tolerant(CLEANER_CHECKPOINT)?.unwrap_or_default(),
             log_starts: match tolerant(LOG_START_CHECKPOINT)? {
-                Some(starts) => starts,
+                Some(starts) => undo_flips(disk, directory, starts),
                 None => starts_of_epochs(disk, directory)?,
             },
         })
@@ -98,6 +98,45 @@ impl Checkpoints {
     }
 }
 
+/// Corrects log start offsets from a file without a checksum. One that a single flipped bit has
+/// raised above the start of its first leader epoch would make every replica delete records.
+fn undo_flips(
+    disk: &dyn Disk,
+    directory: &Path,
+    mut starts: BTreeMap<TopicPartition, Offset>,
+) -> BTreeMap<TopicPartition, Offset> {
+    let file = disk.open(&directory.join(LOG_START_CHECKPOINT), OpenMode::Read);
+    if starts.is_empty() || file.is_ok_and(|it| it.checksum().is_some()) {
+        return starts;
+    }
+    for (name, start) in &mut starts {
+        let path = directory.join(log_dir::current_directory_name(name));
+        if let Some(first) = first_epoch_start(disk, &path)
+            && first < *start
+            && differ_by_one_bit(&first.to_string(), &start.to_string())
+        {
+            log::warn!(
+                "{name} starts at offset {first}, because the {start} in {LOG_START_CHECKPOINT} may be a flipped bit; if records were deleted up to there, delete them again"
+            );
+            *start = first;
+        }
+    }
+    starts
+}
+
+fn differ_by_one_bit(one: &str, other: &str) -> bool {
+    let bits = one
+        .bytes()
+        .zip(other.bytes())
+        .map(|(a, b)| (a ^ b).count_ones());
+    one.len() == other.len() && bits.sum::<u32>() == 1
+}
+
+fn first_epoch_start(disk: &dyn Disk, partition: &Path) -> Option<Offset> {
+    let epochs = LeaderEpochs::read_if_there(disk, partition).ok()??;
+    Some(epochs.earliest()?.start_offset)
+}
+
 /// Returns the offset at which each partition's first leader epoch starts. It follows the log start
 /// offset with the next append, flush or clean shutdown.
 pub(super) fn starts_of_epochs(
@@ -107,10 +146,9 @@ pub(super) fn starts_of_epochs(
     let mut starts = BTreeMap::new();
     for (name, found) in log_dir::list(disk, directory)?.partitions {
         if found.role == DirectoryRole::Current
-            && let Ok(Some(epochs)) = LeaderEpochs::read_if_there(disk, &directory.join(name))
-            && let Some(first) = epochs.earliest()
+            && let Some(first) = first_epoch_start(disk, &directory.join(name))
         {
-            starts.insert(found.partition, first.start_offset);
+            starts.insert(found.partition, first);
         }
     }
     Ok(starts)
@@ -120,6 +158,28 @@ pub(super) fn starts_of_epochs(
 mod tests {
     use super::*;
     use crate::disk::MemoryDisk;
+    use crate::disk::seeded::SeededDisk;
+
+    #[test]
+    fn a_flipped_bit_does_not_raise_a_log_start_offset_in_a_file_without_a_checksum() {
+        let disk = SeededDisk::new(1);
+        let directory = Path::new("/logs");
+        for (path, text) in [
+            (LOG_START_CHECKPOINT, "0\n2\nt 0 900\nt 1 700\n"),
+            ("t-0/leader-epoch-checkpoint", "0\n1\n5 100\n"),
+            ("t-1/leader-epoch-checkpoint", "0\n1\n5 100\n"),
+        ] {
+            let path = directory.join(path);
+            disk.create_dir_all(path.parent().unwrap()).unwrap();
+            disk.write_file_atomically(&path, text.as_bytes()).unwrap();
+        }
+        let starts = |disk: &dyn Disk| {
+            let read = Checkpoints::read(disk, directory, |error| panic!("{error}")).unwrap();
+            Vec::from_iter(read.log_starts.values().map(|it| it.0))
+        };
+        assert_eq!(starts(&disk), [900, 700]);
+        assert_eq!(starts(&disk.copy(|_| true)), [100, 700]);
+    }
 
     #[test]
     fn checkpoints_round_trip_and_corrupt_recovery_points_are_tolerated() {
