@@ -2,7 +2,12 @@
 //!
 //! Each entry holds the last offset of a batch and the position where that batch starts. The
 //! segment writer, readers and recovery use it, mostly through [`IndexEntry`].
+//!
+//! No CRC covers a base offset, so a flipped bit can move a batch into a gap that compaction has
+//! left. The cleaner therefore indexes the batches next to gaps, and gives the file a checksum.
+//! Invariant: an index that matches its checksum outweighs the batch headers.
 
+use milena_wire::codec::digest;
 use milena_wire::model::Offset;
 
 use super::StorageError;
@@ -68,4 +73,38 @@ pub(crate) fn floor_by_position(
     OffsetEntry::floor(file, entries, base_offset, |entry| {
         u64::from(entry.position) <= limit
     })
+}
+
+/// Returns the checksum of an index. `entries` begin with that of the first batch, which the file
+/// cannot hold: the high half is its relative offset, and the low half the CRC of all entries.
+pub(crate) fn checksum_of(base_offset: Offset, entries: &[OffsetEntry]) -> u64 {
+    let first = entries.first().map_or(0, |it| it.offset - base_offset);
+    let crc = digest(&OffsetEntry::encode_entries(base_offset, entries)) & u64::from(u32::MAX);
+    first.cast_unsigned() << 32 | crc
+}
+
+/// Returns the entry of the first batch from the checksum, without verifying it.
+pub(crate) fn first_entry(file: &dyn DiskFile, base_offset: Offset) -> Option<OffsetEntry> {
+    Some(OffsetEntry {
+        offset: base_offset + (file.checksum()? >> 32).cast_signed(),
+        position: 0,
+    })
+}
+
+/// Returns the entry of the first batch and those of the file, if they match its checksum.
+/// `log_length` limits the allocation.
+pub(crate) fn read_verified(
+    file: &dyn DiskFile,
+    base_offset: Offset,
+    log_length: u64,
+) -> Option<Vec<OffsetEntry>> {
+    let mut entries = vec![first_entry(file, base_offset)?];
+    // An empty file would still match after the segment has been truncated and written again.
+    let length = file
+        .length()
+        .ok()
+        .filter(|it| (1..log_length).contains(it))?;
+    let count = u32::try_from(length / ENTRY_SIZE as u64).ok()?;
+    entries.extend(OffsetEntry::read_entries(file, count, base_offset).ok()?);
+    (Some(checksum_of(base_offset, &entries)) == file.checksum()).then_some(entries)
 }

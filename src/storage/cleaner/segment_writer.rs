@@ -11,7 +11,7 @@ use crate::LogConfig;
 use crate::StorageError;
 use crate::disk::{Disk, DiskFile, OpenMode};
 use crate::index_file::IndexEntry;
-use crate::offset_index::OffsetEntry;
+use crate::offset_index::{self, OffsetEntry};
 use crate::recovery::IndexBuilder;
 use crate::segment::SegmentInfo;
 use crate::segment::names::{FileKind, FileName, Stage};
@@ -98,6 +98,43 @@ pub(crate) struct SegmentWriter {
     /// The number of bytes written to the file.
     position: u64,
     indexes: IndexBuilder,
+    gap_entries: GapEntries,
+}
+
+/// The additional offset index entries of the first batch and of those that are next to a gap.
+struct GapEntries {
+    entries: Vec<OffsetEntry>,
+    entries_max: usize,
+    previous: Option<OffsetEntry>,
+    next_offset: Offset,
+    starts_with_gap: bool,
+}
+
+impl GapEntries {
+    fn add(&mut self, header: &BatchHeader, position: u32) {
+        let offset = header.last_offset();
+        let entry = OffsetEntry { offset, position };
+        let follows_gap = header.base_offset > self.next_offset;
+        // Readers do not open an empty index, so the second batch gets an entry as well.
+        let is_second = self.previous.is_some_and(|it| it.position == 0) && self.starts_with_gap;
+        if position == 0 || (follows_gap || is_second) && self.entries.len() < self.entries_max {
+            let previous = self.previous.filter(|it| self.entries.last() != Some(it));
+            self.entries.extend(previous.into_iter().chain([entry]));
+        }
+        self.starts_with_gap |= position == 0 && follows_gap;
+        self.previous = Some(entry);
+        self.next_offset = header.next_offset();
+    }
+
+    /// Returns the first batch's entry and `ordinary`, with as many others as the index can hold.
+    fn merge(mut self, ordinary: &[OffsetEntry]) -> Vec<OffsetEntry> {
+        let room = self.entries_max.saturating_sub(ordinary.len());
+        self.entries.truncate(1 + room);
+        self.entries.extend(ordinary);
+        self.entries.sort_by_key(|it| it.position);
+        self.entries.dedup();
+        self.entries
+    }
 }
 
 /// A compacted segment that is completely written and flushed.
@@ -132,6 +169,13 @@ impl SegmentWriter {
             out,
             position: 0,
             indexes: IndexBuilder::for_new(config, base_offset),
+            gap_entries: GapEntries {
+                entries: Vec::new(),
+                entries_max: config.index_bytes_max as usize / offset_index::ENTRY_SIZE,
+                previous: None,
+                next_offset: base_offset,
+                starts_with_gap: false,
+            },
         })
     }
 
@@ -151,6 +195,7 @@ impl SegmentWriter {
             });
         }
         let position = end - header.size() as u64;
+        self.gap_entries.add(&header, position as u32);
         self.indexes.add(&Located { header, position });
         if self.out.len() >= OUT_BYTES {
             self.write_out(pace)
@@ -184,12 +229,15 @@ impl SegmentWriter {
         self.write_out(pace)?;
         self.indexes.finish();
         let base_offset = self.files.base_offset;
-        let offsets = OffsetEntry::encode_entries(base_offset, self.indexes.offsets());
+        let entries = self.gap_entries.merge(self.indexes.offsets());
+        let checksum = offset_index::checksum_of(base_offset, &entries);
+        let entries = entries.get(1..).unwrap_or_default();
+        let offsets = OffsetEntry::encode_entries(base_offset, entries);
         let times = TimeEntry::encode_entries(base_offset, self.indexes.times());
         let count = |entries: usize| u32::try_from(entries).unwrap_or(u32::MAX);
         let info = SegmentInfo {
             size: self.position,
-            offset_entries: count(self.indexes.offsets().len()),
+            offset_entries: count(entries.len()),
             time_entries: count(self.indexes.times().len()),
             max_timestamp: Some(self.indexes.max()),
             modified,
@@ -211,8 +259,10 @@ impl SegmentWriter {
         ] {
             let file = self.files.create(kind)?;
             file.write_at(&[IoSlice::new(bytes)], 0)?;
-            if kind == FileKind::TransactionIndex {
-                file.set_checksum(digest(bytes));
+            match kind {
+                FileKind::OffsetIndex => file.set_checksum(checksum),
+                FileKind::TransactionIndex => file.set_checksum(digest(bytes)),
+                _ => {}
             }
             open.push((kind, file));
             pace.moved(bytes.len() as u64)?;

@@ -20,6 +20,13 @@ pub(super) fn confirm(
     first: Option<Located>,
     end: Option<Offset>,
 ) -> Result<(), StorageError> {
+    let invalid = || {
+        let detail = format!("the batches around offset {from} are invalid");
+        Err(StorageError::corrupt(search.log.path(), detail))
+    };
+    if search.is_contradicted(from, first) {
+        return invalid();
+    }
     let length = first.map_or(search.info.size, |first| first.end());
     let next = search
         .scan(length)
@@ -42,6 +49,5 @@ pub(super) fn confirm(
     if intact.map_or(start, |(_, last)| last.end()) == length {
         return Ok(());
     }
-    let detail = format!("the batches around offset {from} are invalid");
-    Err(StorageError::corrupt(search.log.path(), detail))
+    invalid()
 }

@@ -136,10 +136,14 @@ impl Log {
         };
         let mut files = Vec::new();
         for base in &segments {
-            files.push(self.shared.handle(*base, FileKind::Log)?);
-            if all || Some(*base) != active {
-                files.push(self.shared.handle(*base, FileKind::OffsetIndex)?);
-                files.push(self.shared.handle(*base, FileKind::TimeIndex)?);
+            let is_closed = Some(*base) != active;
+            let kinds = [FileKind::Log, FileKind::OffsetIndex, FileKind::TimeIndex];
+            for kind in &kinds[..if all || is_closed { 3 } else { 1 }] {
+                match self.shared.handle(*base, *kind) {
+                    // The inspection has the segment repaired, like one that was flushed before.
+                    Err(error) if error.is_not_found() && is_closed => self.shared.suspect(*base),
+                    file => files.push(file?),
+                }
             }
         }
         if self.directory_dirty

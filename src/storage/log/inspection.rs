@@ -6,15 +6,19 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use crate::StorageError;
 use crate::disk::OpenMode;
+use crate::log_dir::META_PROPERTIES;
+use crate::offset_index;
 use crate::scrub::damage::Damage;
 use crate::scrub::walk::{Gap, Step, Walk};
 use crate::segment::SegmentInfo;
 use crate::segment::names::FileKind;
 use milena_wire::model::Offset;
 
+use super::damaged_ranges::IntactRange;
 use super::index_check::IndexCheck;
 use super::shared::{DamageWatch, Suspect};
 use super::{Log, LogReader};
@@ -199,6 +203,31 @@ impl LogReader {
         found.map(|it| it.base_offset)
     }
 
+    /// Returns the offset at which the batches of the segments before `next` end. Blocks.
+    ///
+    /// # Errors
+    /// Fails if the last of those segments cannot be read.
+    #[doc(hidden)]
+    pub fn end_before(&self, next: Offset) -> Result<Offset, StorageError> {
+        self.follow(|reader| {
+            let view = reader.shared.view();
+            let earlier = view.segments.partition_point(|it| it.base_offset < next);
+            let Some(&info) = view.segments[..earlier].iter().rfind(|it| it.size > 0) else {
+                return Ok(view.log_start_offset);
+            };
+            drop(view);
+            let search = reader
+                .shared
+                .search(info, Vec::new(), &IntactRange::WHOLE)?;
+            let mut scan = search.scan(search.scan_start(next + -1)?);
+            let mut end = info.base_offset;
+            while let Some(batch) = scan.next()? {
+                end = batch.header.next_offset();
+            }
+            Ok(end)
+        })
+    }
+
     /// Returns the base offset of the first closed segment after `behind`.
     pub fn rolled_segment_behind(&self, behind: Option<Offset>) -> Option<Offset> {
         let view = self.shared.view();
@@ -244,6 +273,10 @@ impl LogReader {
             }
             file => file?,
         };
+        let index = self.shared.path(segment, FileKind::OffsetIndex);
+        let index = self.shared.disk.open(&index, OpenMode::Read).ok();
+        let trusted = index.and_then(|it| offset_index::read_verified(&*it, segment, info.size));
+        let trusted = trusted.filter(|_| !is_swapping).unwrap_or_default();
         Ok(Some(Inspection {
             reader: self.clone(),
             info,
@@ -251,7 +284,7 @@ impl LogReader {
             inspection_generation,
             indexes: IndexCheck::begin(self, &info, extent.next.filter(|_| is_active))
                 .filter(|_| !is_swapping),
-            walk: Walk::new(file, extent),
+            walk: Walk::new(file, extent).trusting(trusted),
             found: Vec::new(),
         }))
     }
@@ -259,8 +292,17 @@ impl LogReader {
     /// Records a segment whose file was not found as damaged, unless the log has removed it. The
     /// log takes a segment out of the view, or changes the generation, before it renames the file.
     fn note_missing(&self, segment: Offset, generation: u32) -> Result<(), StorageError> {
-        // A deletion or a move renames the whole directory.
-        if !self.shared.disk.exists(&self.shared.directory)? || self.has_moved() {
+        let shared = &self.shared;
+        // A disk that was unmounted fails as a whole.
+        let is_mounted = || {
+            shared
+                .disk
+                .exists(&shared.directory.with_file_name(META_PROPERTIES))
+        };
+        if shared.is_retired.load(Ordering::Acquire)
+            || self.has_moved()
+            || !(shared.disk.exists(&shared.directory)? || is_mounted()?)
+        {
             return Ok(());
         }
         let mut view = self.shared.view();
@@ -326,6 +368,12 @@ impl LogReader {
 }
 
 impl Log {
+    /// Announces that the directory is about to be renamed or removed, which is then no damage.
+    #[doc(hidden)]
+    pub fn retire(&self) {
+        self.shared.is_retired.store(true, Ordering::Release);
+    }
+
     /// Registers `watch` to receive suspect segments, starting with those reported so far.
     pub fn watch_damage(&self, watch: Arc<dyn DamageWatch>) {
         // Set once, when the log is opened.

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::path::PathBuf;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
 use crate::StorageError;
@@ -28,6 +29,8 @@ pub(super) struct SharedLog {
     pub(super) watch: OnceLock<Arc<dyn DamageWatch>>,
     /// The log that replaced this one after a move to another directory.
     pub(super) successor: OnceLock<Arc<SharedLog>>,
+    /// Whether the log has given up its directory.
+    pub(super) is_retired: AtomicBool,
     view: Mutex<View>,
 }
 
@@ -40,6 +43,7 @@ impl SharedLog {
             suspects: Arc::default(),
             watch: OnceLock::new(),
             successor: OnceLock::new(),
+            is_retired: AtomicBool::new(false),
             view: Mutex::new(view),
         }
     }

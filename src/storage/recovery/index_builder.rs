@@ -42,6 +42,8 @@ pub(crate) struct IndexBuilder {
     offsets_max: usize,
     times_max: usize,
     indexed: u64,
+    /// The position after the last batch.
+    end: u64,
     pub(super) max: TimeEntry,
     offsets: Vec<OffsetEntry>,
     times: Vec<TimeEntry>,
@@ -68,6 +70,7 @@ impl IndexBuilder {
             // Reserve one entry for the final timestamp written when the segment is closed.
             times_max: (bytes_max / time_index::ENTRY_SIZE).saturating_sub(1),
             indexed: 0,
+            end: 0,
             max: no_timestamp(base_offset),
             offsets: Vec::new(),
             times: Vec::new(),
@@ -92,6 +95,7 @@ impl IndexBuilder {
         let (offsets, times) = existing.take_upto(indexed.header.last_offset());
         IndexBuilder {
             indexed: indexed.position,
+            end: indexed.end(),
             max: times.last().copied().unwrap_or(no_timestamp(base_offset)),
             offsets,
             times,
@@ -102,6 +106,7 @@ impl IndexBuilder {
     /// Indexes the next batch.
     pub(crate) fn add(&mut self, located: &Located) {
         self.max = later(self.max, located);
+        self.end = located.end();
         self.keep_time(located);
         let Ok(position) = u32::try_from(located.position) else {
             return;
@@ -217,7 +222,19 @@ impl IndexBuilder {
         sync: bool,
     ) -> Result<(u32, u32), StorageError> {
         let base = self.base_offset;
-        let offset_entries = write(context, base, FileKind::OffsetIndex, &self.offsets, sync)?;
+        let file = context
+            .disk
+            .open(&context.path(base, FileKind::OffsetIndex), OpenMode::Read);
+        let verified = file
+            .ok()
+            .and_then(|it| offset_index::read_verified(&*it, base, self.end));
+        // Rebuilding it would confirm a damaged base offset.
+        let verified = verified.filter(|all| {
+            all.last()
+                .is_some_and(|it| u64::from(it.position) < self.end)
+        });
+        let offsets = verified.as_ref().map_or(&*self.offsets, |all| &all[1..]);
+        let offset_entries = write(context, base, FileKind::OffsetIndex, offsets, sync)?;
         let time_entries = write(context, base, FileKind::TimeIndex, &self.times, sync)?;
         Ok((offset_entries, time_entries))
     }

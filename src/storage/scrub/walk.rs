@@ -14,6 +14,7 @@ use std::sync::Arc;
 use crate::StorageError;
 use crate::disk::DiskFile;
 use crate::leader_epochs::LeaderEpochs;
+use crate::offset_index::OffsetEntry;
 use crate::segment::fits_relative;
 use crate::segment::scan::Located;
 use milena_wire::model::{LeaderEpoch, Offset};
@@ -52,6 +53,9 @@ pub(crate) enum Fault {
         /// The lowest offset allowed.
         expected: Offset,
     },
+    /// The last offset differs from the entry of an intact offset index.
+    #[error("the batch claims to end at offset {claimed}, but the offset index has {indexed}")]
+    Moved { claimed: Offset, indexed: Offset },
     /// The leader epoch differs from the checkpoint's epoch for that offset.
     #[error("the batch at offset {offset} claims leader epoch {claimed}, but the checkpoint has {known}", claimed = .claimed.0, known = .known.0)]
     Epoch {
@@ -107,6 +111,8 @@ pub(crate) struct Extent {
 #[derive(Debug)]
 pub(crate) struct Walk {
     extent: Extent,
+    /// The entries of an offset index that is known to be intact.
+    trusted: Vec<OffsetEntry>,
     window: Window,
     position: u64,
     /// The lowest offset allowed for the next batch, ignoring the held one.
@@ -140,6 +146,7 @@ impl Walk {
     /// Starts a walk at the beginning of a segment file.
     pub(crate) fn new(file: Arc<dyn DiskFile>, extent: Extent) -> Walk {
         Walk {
+            trusted: Vec::new(),
             window: Window::new(file, extent.length),
             position: 0,
             expected: extent.base_offset,
@@ -149,6 +156,11 @@ impl Walk {
             ready: VecDeque::new(),
             extent,
         }
+    }
+
+    /// Also compares the batches with the entries of an intact offset index.
+    pub(crate) fn trusting(self, trusted: Vec<OffsetEntry>) -> Walk {
+        Walk { trusted, ..self }
     }
 
     /// Verifies the batches from `position` on, and loads them into the page cache. Returns the
@@ -390,7 +402,8 @@ impl Walk {
         } else if !self.checksum_matches(position, &header)? {
             Some(self.read_error_or(Fault::Checksum(header.base_offset)))
         } else {
-            self.offsets_fault(&header, expected)
+            self.index_fault(position, &header)
+                .or_else(|| self.offsets_fault(&header, expected))
                 .or_else(|| self.epoch_fault(&header))
         };
         Ok(Checked {
@@ -438,6 +451,15 @@ impl Walk {
             last,
             expected,
         })
+    }
+
+    fn index_fault(&self, position: u64, header: &BatchHeader) -> Option<Fault> {
+        let at = self
+            .trusted
+            .binary_search_by_key(&position, |it| it.position.into());
+        let indexed = self.trusted[at.ok()?].offset;
+        let claimed = header.last_offset();
+        (indexed != claimed).then_some(Fault::Moved { claimed, indexed })
     }
 
     fn epoch_fault(&self, header: &BatchHeader) -> Option<Fault> {

@@ -92,6 +92,29 @@ impl SegmentSearch {
         }
     }
 
+    /// Whether an intact index shows that `first` is not the first batch that reaches `offset`, or
+    /// has other offsets. `None` stands for the end of the segment.
+    pub(crate) fn is_contradicted(&self, offset: Offset, first: Option<Located>) -> bool {
+        let base_offset = self.info.base_offset;
+        let position = first.map_or(self.info.size, |it| it.position);
+        let floor = |limit| {
+            let first = || self.in_file(|file| Ok(offset_index::first_entry(file, base_offset)));
+            self.floor_by_position(limit).or_else(first)
+        };
+        let mut nearest = floor(position);
+        let own = nearest.take_if(|it| u64::from(it.position) == position);
+        if own.is_some() {
+            nearest = position.checked_sub(1).and_then(floor);
+        }
+        let is_moved = own
+            .zip(first)
+            .is_some_and(|(entry, it)| entry.offset != it.header.last_offset());
+        let is_intact =
+            |file| offset_index::read_verified(file, base_offset, self.info.size).is_some();
+        (is_moved || nearest.is_some_and(|it| it.offset >= offset))
+            && self.index.as_deref().is_some_and(is_intact)
+    }
+
     /// Starts a scan at an index entry. Returns `None` if the entry does not match the batch there.
     fn scan_at(&self, entry: &OffsetEntry) -> Result<Option<HeaderScan>, StorageError> {
         let mut scan = self.scan(entry.position.into());

@@ -276,7 +276,7 @@ fn only_snapshots_of_merged_segments_are_deleted() {
 }
 
 #[test]
-fn indexes_of_a_compacted_segment_equal_rebuilt_ones() {
+fn indexes_of_a_compacted_segment_equal_rebuilt_ones_except_for_the_entries_at_gaps() {
     let mut table = filled(Arc::new(MemoryDisk::new()));
     table.clean(2000).unwrap().unwrap();
     let files = |table: &Table| {
@@ -317,5 +317,66 @@ fn indexes_of_a_compacted_segment_equal_rebuilt_ones() {
     }
     table.log = open_log(&table.disk, &table.config, &RecoveryInput::unknown(), 2000);
     table.log.close().unwrap();
-    assert_eq!(files(&table), before);
+    let rebuilt = files(&table);
+    assert_eq!(rebuilt.len(), before.len());
+    for (rebuilt, (name, mut bytes)) in rebuilt.into_iter().zip(before) {
+        if name.ends_with(".index") {
+            let ordinary = Vec::from_iter(rebuilt.1.chunks(8));
+            let entries = bytes.chunks(8).filter(|it| ordinary.contains(it));
+            bytes = entries.flatten().copied().collect();
+        }
+        assert_eq!(rebuilt, (name, bytes));
+    }
+}
+
+#[test]
+fn a_flipped_base_offset_next_to_a_gap_is_found_and_makes_no_read_skip_a_batch() {
+    let disk = Arc::new(SeededDisk::new(1));
+    let config = LogConfig {
+        segment_bytes: 5000,
+        index_interval_bytes: 4096,
+        ..compacting()
+    };
+    let mut table = Table::new(disk.clone(), config);
+    for offset in 0..45 {
+        let key = if offset % 8 > 5 { offset } else { -1 };
+        table.append(&pairs(&[(&key.to_string(), Some("v"))], 1), 1);
+    }
+    table.log.roll(Timestamp(2)).unwrap();
+    table.flush();
+    table.clean(3).unwrap().unwrap();
+    let path = directory().join("00000000000000000000.log");
+    let headers = table.headers();
+    let mut position = 0;
+    for header in &headers {
+        for bit in 0..3 {
+            assert!(disk.flip_bit(&path, position + 7, bit));
+            // A rebuild of the indexes must not accept the new offset.
+            table.log.shared.suspects.note(Offset::ZERO, "a test");
+            table.log.rebuild_indexes().unwrap();
+            table.reopen(true, 4);
+            let reader = table.log.reader();
+            for from in (0..45).map(Offset) {
+                let Ok(plan) = reader.plan_verified(from, 1, Offset(45), true) else {
+                    continue;
+                };
+                let mut bytes = bytes::BytesMut::new();
+                plan.read(&mut bytes).unwrap();
+                let expected = headers.iter().find(|it| it.last_offset() >= from);
+                let found = BatchHeader::parse(&bytes).unwrap();
+                assert_eq!(
+                    found.crc,
+                    expected.unwrap().crc,
+                    "{from}: {header:?}, bit {bit}"
+                );
+            }
+            let mut inspection = reader.inspect(Offset::ZERO).unwrap().unwrap();
+            while !inspection.step().unwrap() {}
+            inspection.conclude();
+            assert_eq!(reader.damages_count(), 1, "{header:?}, bit {bit}");
+            disk.flip_bit(&path, position + 7, bit);
+            table.reopen(true, 4);
+        }
+        position += header.size();
+    }
 }
