@@ -193,6 +193,8 @@ impl CleanerActor {
         let now = self.parts.clock.now();
         let moving = self.parts.dirs.moving();
         logs.retain(|log| !is_held(log, self.parts.clock));
+        // Merging its segments would hide a lost one.
+        logs.retain(|it| !it.log.gauges.gaps().is_pending());
         logs.retain(|log| !moving.contains(&log.name) && self.schedule.may_scan(&log.name, now));
         logs
     }

@@ -539,6 +539,7 @@ impl Handler<GetView> for PartitionActor {
             has_stale_high_watermark: self.partition.has_stale_high_watermark(),
             leader_epoch: self.partition.leader_epoch(),
             threads: self.threads.clone(),
+            gap_guard: self.gap_guard(),
         }));
     }
 }

@@ -10,7 +10,7 @@ use bytes::BytesMut;
 
 use crate::partition::messages::View;
 use crate::runtime::disk_threads::JobFailure;
-use milena_storage::{LogReader, ReadError, StorageError};
+use milena_storage::{ReadError, StorageError};
 use milena_wire::model::{Offset, ProducerId};
 use milena_wire::record::{BatchHeader, Scratch, batches, records, verify_crc};
 
@@ -19,6 +19,8 @@ use milena_wire::record::{BatchHeader, Scratch, batches, records, verify_crc};
 pub(crate) enum LoadError {
     #[error("the partition is offline or not led by this broker")]
     Absent,
+    #[error("the log may have lost the records at offset {0}, and waits for its other replicas")]
+    MayBeLost(Offset),
     #[error(transparent)]
     Read(#[from] ReadError),
     #[error("a batch at or after offset {from} is corrupt ({why})")]
@@ -71,7 +73,7 @@ pub(super) async fn replay_log<R: Replay>(
 ) -> Result<(R, Offset), LoadError> {
     let end = view.log.log_end_offset();
     let mut reader = ChunkReader {
-        next: view.log.log_start_offset(),
+        next: view.log_start_offset,
         end,
         limits,
         buffer: BytesMut::new(),
@@ -79,11 +81,11 @@ pub(super) async fn replay_log<R: Replay>(
         replay,
     };
     while reader.next < end {
-        let log = view.log.clone();
+        let source = view.clone();
         let chunk = view.threads.run(move || {
-            let read = reader.read_chunk(&log);
+            let read = reader.read_chunk(&source);
             if let Err(LoadError::Damaged { from, .. }) = &read {
-                log.suspect(*from);
+                source.log.suspect(*from);
             }
             read.map(|()| reader)
         });
@@ -102,8 +104,8 @@ struct ChunkReader<R> {
 }
 
 impl<R: Replay> ChunkReader<R> {
-    fn read_chunk(&mut self, log: &LogReader) -> Result<(), LoadError> {
-        let plan = match log.plan_verified(self.next, self.limits.chunk_bytes, self.end, true) {
+    fn read_chunk(&mut self, view: &View) -> Result<(), LoadError> {
+        let plan = match view.plan_complete(self.next, self.limits.chunk_bytes, self.end) {
             // The log start offset advanced during the load.
             Err(ReadError::OffsetOutOfRange {
                 log_start_offset, ..
@@ -115,7 +117,7 @@ impl<R: Replay> ChunkReader<R> {
             Err(ReadError::Storage(error @ StorageError::Corrupt { .. })) => {
                 return Err(self.damaged(&error));
             }
-            plan => plan?,
+            plan => plan?.ok_or(LoadError::MayBeLost(self.next))?,
         };
         self.buffer.clear();
         plan.read(&mut self.buffer).map_err(ReadError::from)?;

@@ -280,9 +280,10 @@ impl ShardLog {
         self.first_load = None;
         let (delay, backoff) = match error {
             LoadError::Damaged { .. } => (Duration::ZERO, CORRUPT_LOAD_RETRY_BACKOFF),
-            LoadError::Absent | LoadError::Read(_) | LoadError::Threads(_) => {
-                (LOAD_TIME_MAX, LOAD_RETRY_BACKOFF)
-            }
+            LoadError::Absent
+            | LoadError::MayBeLost(_)
+            | LoadError::Read(_)
+            | LoadError::Threads(_) => (LOAD_TIME_MAX, LOAD_RETRY_BACKOFF),
         };
         let advice = "start the other replicas, from which the broker repairs a damaged log; without them, restore the partition's files";
         self.raise(delay, &format!("cannot load its state: {error}"), advice);

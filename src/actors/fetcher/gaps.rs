@@ -1,7 +1,8 @@
 //! Finds the records that a replica has lost with a whole segment, or with the end of one.
 //!
-//! Such a loss looks like a gap that compaction or retention has left. Invariant: it counts as
-//! damage only if another in-sync replica has an offset in the gap.
+//! Such a loss looks like a gap that compaction or retention has left. Invariants: it counts as
+//! damage only if another in-sync replica has a record in the gap. It is accepted only if another
+//! one serves reads without those records, or if no replica can have them.
 
 use std::ops::Range;
 
@@ -11,124 +12,165 @@ use super::requests;
 use crate::log_dir::LogDir;
 use crate::log_dir::open_logs::OpenLog;
 use crate::partition::messages::PartitionKey;
+use milena_metadata::PartitionImage;
 use milena_net::connector::Connector;
 use milena_storage::{LogReader, StorageError};
-use milena_wire::model::{ErrorCode, Offset, TopicPartition};
+use milena_wire::model::{BrokerId, ErrorCode, Offset, TopicPartition};
 use milena_wire::record::batches;
 
-/// The size of a read from a range, which may begin with batches that compaction has emptied.
-const RANGE_READ_BYTES: u64 = 64 << 10;
+/// The size of a read from a gap, which may begin with batches that compaction has emptied.
+const READ_BYTES: u64 = 64 << 10;
 
-/// Returns whether a log lacks records that another replica has, or `None` if that is unknown.
-pub(super) async fn lacks_records(
+/// The result of comparing a log with its other replicas.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Comparison {
+    Complete,
+    /// Another replica has records that this one lacks.
+    Lost,
+    /// This replica leads, and only that broker, which is not in sync, may have the records.
+    Awaits(BrokerId),
+    Unknown,
+}
+
+/// What replicas have in a gap, ordered by the weight of that evidence.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Content {
+    /// They are damaged there, or withhold the same gap.
+    Withheld,
+    Nothing,
+    Records,
+}
+
+/// Compares the gaps of a log with the other members of the ISR.
+pub(super) async fn compare(
     dir: &LogDir,
     parts: &RepairerParts,
     name: &TopicPartition,
     log: &OpenLog,
-) -> Option<bool> {
+) -> Comparison {
     let Some((key, partition)) = parts.partition(name).filter(|it| it.1.replicas.len() > 1) else {
-        return Some(false);
+        return Comparison::Complete;
     };
-    let gaps = last_offsets_of_gaps(dir, &log.reader).await.ok()?;
-    let start = log.reader.log_start_offset();
-    let lost_start = Some(log.gauges.gaps().confirmed_start(start)..start)
-        .filter(|it| !it.is_empty() && partition.remote().is_none());
-    if gaps.is_empty() && lost_start.is_none() {
-        return Some(false);
+    let Ok(mut gaps) = gaps_between_segments(dir, &log.reader).await else {
+        return Comparison::Unknown;
+    };
+    let lost_start = log.confirmed_start()..log.reader.log_start_offset();
+    if !lost_start.is_empty() && partition.remote().is_none() {
+        gaps.insert(0, lost_start);
     }
-    // A new copy would come from the leader.
-    let mut others = partition.isr.to_vec();
-    others.sort_by_key(|id| *id != partition.leader);
-    let sources = Vec::from_iter(others.into_iter().filter_map(|id| parts.connect(id)));
-    if sources.is_empty() {
-        return None;
-    }
-    // Every follower would delete these offsets, so all of them are asked.
-    if let Some(lost) = lost_start {
+    let members = partition.isr.iter().filter(|_| !gaps.is_empty());
+    let sources = Vec::from_iter(members.filter_map(|id| parts.connect(*id)));
+    let mut undecided = None;
+    for gap in gaps {
+        let mut most = Content::Withheld;
         for source in &sources {
-            let first = requests::local_start(source, (&name.topic, name.partition));
-            let range = first.await.ok()?.max(lost.start)..lost.end;
-            if !range.is_empty() && has_records(source, parts, key, range).await.ok()? {
-                return Some(true);
+            match content(source, parts, (key, name), gap.clone()).await {
+                Ok(Content::Records) => return Comparison::Lost,
+                Ok(content) => most = most.max(content),
+                Err(_) => return Comparison::Unknown,
             }
         }
+        undecided = undecided.or((most == Content::Withheld).then_some(gap));
     }
-    for offset in gaps {
-        match any_has_offset(&sources, parts, key, offset).await.ok()? {
-            Some(true) => return Some(true),
-            None if log.gauges.gaps().is_lost() => return None,
-            Some(false) | None => {}
-        }
+    match undecided {
+        Some(gap) => decide_alone(parts, name, log, &partition, gap),
+        None => Comparison::Complete,
     }
-    Some(false)
 }
 
-/// Returns the result of the first replica that can read at `offset`, or `None` if all of them are
-/// damaged there or withhold the same gap. They may be waiting for this replica's result.
-async fn any_has_offset(
-    sources: &[Connector],
+/// Decides on a gap for which no member of the ISR has evidence. Only the leader does that, because
+/// it knows which of the other replicas lack those offsets too.
+fn decide_alone(
     parts: &RepairerParts,
-    key: PartitionKey,
-    offset: Offset,
-) -> Result<Option<bool>, FollowError> {
-    for source in sources {
-        match has_records(source, parts, key, offset..offset + 1).await {
-            Err(FollowError::Rejected(ErrorCode::OffsetOutOfRange)) => return Ok(Some(false)),
-            Err(FollowError::Rejected(
-                ErrorCode::KafkaStorageError | ErrorCode::CorruptMessage,
-            )) => {}
-            result => return result.map(Some),
-        }
+    name: &TopicPartition,
+    log: &OpenLog,
+    partition: &PartitionImage,
+    gap: Range<Offset>,
+) -> Comparison {
+    let gaps = log.gauges.gaps();
+    if !gaps.is_pending() {
+        return Comparison::Complete;
     }
-    Ok(None)
+    // A member that had the records may be repairing them.
+    if partition.leader != parts.broker || gaps.is_lost() && partition.isr.len() > 1 {
+        return Comparison::Unknown;
+    }
+    let image = parts.image.load();
+    let is_given_up = |id: &BrokerId| {
+        let is_removed = partition.special().removing.contains(id);
+        let broker = image.brokers.get(id);
+        broker.is_none_or(|it| it.fenced && is_removed)
+    };
+    let awaited = partition.replicas.iter().find(|id| {
+        !partition.isr.contains(id)
+            && !gaps.is_blocked(**id, partition.leader_epoch)
+            && !is_given_up(id)
+    });
+    if let Some(id) = awaited {
+        return Comparison::Awaits(*id);
+    }
+    log::warn!(
+        "{name}: no replica has the offsets {} to {}, so reads skip them; unless retention or compaction has removed those records, they are lost",
+        gap.start,
+        gap.end + -1
+    );
+    Comparison::Complete
 }
 
-/// Returns whether a replica has a record in `range`. Fails if its high watermark hides that.
-async fn has_records(
+/// Reads a gap from another replica. Fails if its high watermark hides a part.
+async fn content(
     source: &Connector,
     parts: &RepairerParts,
-    key: PartitionKey,
-    range: Range<Offset>,
-) -> Result<bool, FollowError> {
-    let bytes = if range.end - range.start > 1 {
-        RANGE_READ_BYTES
-    } else {
-        1
-    };
-    let request = requests::read(key, range.start, bytes);
-    let response = source.send_encoded(request, parts.timeout).await;
-    let (found, high_watermark) = requests::batches_and_high_watermark(response)?;
-    let has_any = batches(&found)
-        .map_while(Result::ok)
-        .any(|(header, _)| header.base_offset < range.end && header.records_count > 0);
-    if !has_any && high_watermark < range.end {
-        return Err(FollowError::Rejected(ErrorCode::OffsetNotAvailable));
+    (key, name): (PartitionKey, &TopicPartition),
+    gap: Range<Offset>,
+) -> Result<Content, FollowError> {
+    let start = requests::local_start(source, (&name.topic, name.partition)).await?;
+    let mut offset = start.clamp(gap.start, gap.end + -1);
+    while offset < gap.end {
+        let request = requests::read(key, offset, READ_BYTES);
+        let response = source.send_encoded(request, parts.timeout).await;
+        let (found, high_watermark) = match requests::batches_and_high_watermark(response) {
+            Err(FollowError::Rejected(ErrorCode::OffsetOutOfRange)) if offset < start => break,
+            Err(FollowError::Rejected(
+                ErrorCode::KafkaStorageError | ErrorCode::CorruptMessage,
+            )) => return Ok(Content::Withheld),
+            result => result?,
+        };
+        let mut headers = batches(&found).map_while(Result::ok).map(|it| it.0);
+        if headers.any(|it| it.base_offset < gap.end && it.records_count > 0) {
+            return Ok(Content::Records);
+        }
+        match requests::offsets(&found) {
+            Some((_, next)) => offset = next.max(offset + 1),
+            None if high_watermark >= gap.end => break,
+            None => return Err(FollowError::Rejected(ErrorCode::OffsetNotAvailable)),
+        }
     }
-    Ok(has_any)
+    Ok(Content::Nothing)
 }
 
-/// Checks the last offset of each closed segment, with one disk job each.
-async fn last_offsets_of_gaps(dir: &LogDir, log: &LogReader) -> Result<Vec<Offset>, StorageError> {
+/// Checks the end of each closed segment, with one disk job each.
+async fn gaps_between_segments(
+    dir: &LogDir,
+    log: &LogReader,
+) -> Result<Vec<Range<Offset>>, StorageError> {
     let [active] = log.segments_of([log.log_end_offset()]);
     let bases = std::iter::successors(log.segment_behind(None), |it| log.segment_behind(Some(*it)));
     let mut gaps = Vec::new();
-    for last in bases
-        .take_while(|it| *it < active)
-        .chain([active])
-        .map(|it| it + -1)
-    {
-        if last < log.log_start_offset() {
+    for next in bases.take_while(|it| *it < active).chain([active]) {
+        if next <= log.log_start_offset() {
             continue;
         }
         let reader = log.clone();
-        match dir.device.run(move || reader.batch_header(last)).await {
-            Ok(None) | Err(StorageError::NotFound { .. }) => gaps.push(last),
+        match dir.device.run(move || reader.end_before(next)).await {
+            Ok(end) => gaps.push(end..next),
+            Err(StorageError::NotFound { .. }) => gaps.push(next + -1..next),
             // An inspection finds the extent of that damage.
-            Err(StorageError::Corrupt { .. }) => log.suspect(last),
-            Ok(Some(_)) => {}
+            Err(StorageError::Corrupt { .. }) => log.suspect(next + -1),
             Err(error) => return Err(error),
         }
     }
-    gaps.retain(|it| *it >= log.log_start_offset());
-    Ok(gaps)
+    let start = log.log_start_offset();
+    let retained = gaps.into_iter().map(|it| it.start.max(start)..it.end);
+    Ok(retained.filter(|it| !it.is_empty()).collect())
 }

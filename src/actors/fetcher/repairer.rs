@@ -13,7 +13,7 @@ use bytes::{Bytes, BytesMut};
 use tokio::task::JoinSet;
 
 use super::error::FollowError;
-use super::gaps::lacks_records;
+use super::gaps::{self, Comparison};
 use super::parts::RepairerParts;
 use super::replacement::{Replacement, remove_old_copies};
 use super::requests;
@@ -130,21 +130,25 @@ impl Repairer {
             let Some(log) = self.dir.logs.open_log(&name) else {
                 continue;
             };
-            if !log.gauges.is_being_replaced() {
-                match lacks_records(&self.dir, &self.parts, &name, &log).await {
-                    Some(false) => {
-                        log.gauges.gaps().confirm();
-                        continue;
-                    }
-                    Some(true) => {
-                        log.gauges.gaps().note_loss();
-                        self.replace(&name, &log).await;
-                    }
-                    None => {}
+            let comparison = if log.gauges.is_being_replaced() {
+                Comparison::Unknown
+            } else {
+                gaps::compare(&self.dir, &self.parts, &name, &log).await
+            };
+            match comparison {
+                Comparison::Complete => {
+                    log.gauges.gaps().confirm();
+                    continue;
                 }
+                Comparison::Lost => {
+                    log.gauges.gaps().note_loss();
+                    self.replace(&name, &log).await;
+                }
+                Comparison::Awaits(_) | Comparison::Unknown => {}
             }
-            if log.gauges.gaps().is_lost() {
-                problem = Some(problem.unwrap_or_else(missing_records).in_partition(&name));
+            if matches!(comparison, Comparison::Awaits(_)) || log.gauges.gaps().is_lost() {
+                let known = problem.unwrap_or_else(|| missing_records(comparison));
+                problem = Some(known.in_partition(&name));
             }
             self.dir.logs.request_gap_check(&name);
             is_left = true;
@@ -266,14 +270,16 @@ impl Repairer {
     }
 }
 
-fn missing_records() -> Problem {
-    let message = "a log has lost a segment that another replica has";
-    let advice = "the broker copies the replica again once the others are in sync and the disk has room for it";
-    Problem::new(
-        Severity::Critical,
-        Kind::LogDamaged,
-        message.to_owned(),
-        advice,
-    )
-    .about("segment")
+fn missing_records(comparison: Comparison) -> Problem {
+    let (message, advice) = match comparison {
+        Comparison::Awaits(id) => (
+            format!("a log lacks a segment that broker {id} may have, so reads of it wait"),
+            "start that broker; to give up the records, reassign the partition away from it",
+        ),
+        _ => (
+            "a log has lost a segment that another replica has".to_owned(),
+            "the broker copies the replica again once the others are in sync and the disk has room for it",
+        ),
+    };
+    Problem::new(Severity::Critical, Kind::LogDamaged, message, advice).about("segment")
 }

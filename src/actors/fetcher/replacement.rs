@@ -60,6 +60,14 @@ impl Replacement {
         let is_needed = partition.leader != parts.broker
             && others < partition.isr.len()
             && partition.isr.len() < partition.replicas.len().min(3);
+        if others == 0 || is_needed {
+            return None;
+        }
+        if parts.dirs.cancel_move(name) {
+            log::warn!(
+                "{name} is damaged, so its move to another log directory is cancelled; repeat the move once the replica is in sync"
+            );
+        }
         log.gauges.set_being_replaced(true);
         let replacement = Replacement {
             dir: Arc::clone(dir),
@@ -71,7 +79,7 @@ impl Replacement {
         // An earlier report of the directory could otherwise undo the report of the loss.
         let is_settled = partition.directory_of(parts.broker) == dir.device.id()
             && parts.dirs.settled_directory(name) == Some(dir.device.id());
-        (others > 0 && !is_needed && is_settled).then_some(replacement)
+        is_settled.then_some(replacement)
     }
 
     pub(super) async fn run(self) {

@@ -172,6 +172,7 @@ pub(crate) fn rename_away(
     role: DirectoryRole,
     unique: Uuid,
 ) -> Result<Option<PathBuf>, StorageError> {
+    log.retire();
     if let Err(error) = log.close_idle() {
         // The log is being deleted, so the error does not matter.
         log::debug!("closing a deleted log: {error}");

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::device::lock;
 use milena_storage::ReadPlan;
-use milena_wire::model::Offset;
+use milena_wire::model::{BrokerId, LeaderEpoch, Offset};
 
 /// The state of the comparison for one log.
 #[derive(Debug, Default)]
@@ -27,6 +27,8 @@ struct State {
     start: Range<Offset>,
     /// The gaps that reads have reached: the first offset of each, by the segment that follows.
     reached: BTreeMap<Offset, Offset>,
+    /// The followers whose logs end in a gap, and the leader epoch in which they fetched there.
+    blocked: BTreeMap<BrokerId, LeaderEpoch>,
     is_lost: bool,
 }
 
@@ -54,6 +56,16 @@ impl UncheckedGaps {
     /// Records that the offsets below `before` were deleted on purpose.
     pub(crate) fn confirm_start(&self, before: Offset) {
         self.with(|state| state.start.start = state.start.start.max(before));
+    }
+
+    /// Records that a follower lacks the missing offsets too. Returns whether that is new.
+    pub(crate) fn note_blocked(&self, follower: BrokerId, epoch: LeaderEpoch) -> bool {
+        self.with(|state| state.blocked.insert(follower, epoch) != Some(epoch)) == Some(true)
+    }
+
+    /// Whether a follower has fetched the missing offsets in this leader epoch.
+    pub(crate) fn is_blocked(&self, follower: BrokerId, epoch: LeaderEpoch) -> bool {
+        self.with(|state| state.blocked.get(&follower) == Some(&epoch)) == Some(true)
     }
 
     /// Whether the log is unchecked, or is known to lack records.

@@ -541,6 +541,13 @@ impl LogDirs {
         self.locations().moves.insert(name.clone(), stop);
     }
 
+    /// Cancels the move of a partition, and returns whether one was running.
+    pub(crate) fn cancel_move(&self, name: &TopicPartition) -> bool {
+        let locations = self.locations();
+        let stop = locations.moves.get(name);
+        stop.is_some_and(|it| !it.swap(true, Ordering::AcqRel))
+    }
+
     /// Unregisters the move that has this cancellation flag.
     pub(crate) fn forget_move(&self, name: &TopicPartition, stop: &Arc<AtomicBool>) {
         let mut locations = self.locations();

@@ -34,6 +34,7 @@ const UNFLUSHED_BYTES_MAX: u64 = 16 << 20;
 /// The backoff when the destination disk is full.
 const FULL_BACKOFF: Duration = Duration::from_secs(5);
 
+const GAP_CHECK_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The timeout after which a directory assignment is sent again.
 const ASSIGN_RETRY: Duration = Duration::from_secs(1);
 
@@ -187,6 +188,7 @@ impl Move {
     }
 
     async fn try_copy(&self, path: PathBuf, assigned: &mut bool) -> Result<(), Halt> {
+        self.await_gap_check().await?;
         let gone = Halt::Ended("the partition is gone");
         let described = self.log.send(DescribeCopy).await.ok().flatten();
         let (blueprint, reader, _not_cleaned) = described.ok_or(gone)?;
@@ -221,6 +223,16 @@ impl Move {
                 Some(behind) => (copy, flushed) = (behind, false),
             }
         }
+    }
+
+    /// Waits while the log may have lost segments, because a copy would hide that loss.
+    async fn await_gap_check(&self) -> Result<(), Halt> {
+        let log = self.from.logs.open_log(&self.name);
+        while log.as_ref().is_some_and(|it| it.gauges.gaps().is_pending()) {
+            self.check_running()?;
+            tokio::time::sleep(GAP_CHECK_POLL_INTERVAL).await;
+        }
+        Ok(())
     }
 
     /// Copies the next chunk once the throttle allows it. Also returns whether the copy has reached

@@ -1,16 +1,20 @@
 //! The requests that a partition actor handles, and their replies. Request handlers send them
 //! through the partition router.
 
+use std::sync::Arc;
+
 use actix::{Message, Recipient};
 
 pub use super::cold_read::PlannedRead;
+use super::cold_read::skips_gap;
 use super::delayed_fetch::FetchWaker;
 use super::session_watch::WatchedBy;
+use crate::log::gauges::PartitionGauges;
 use crate::log::messages::{NotFollowed, ReadPosition, Replicate, Truncate};
 use crate::runtime::disk_threads::DiskThreads;
 use crate::runtime::gather::Slot;
 use milena_replication::{Acks, AppendRefusal, FetchRefusal};
-use milena_storage::{LogReader, ReadError, StorageError};
+use milena_storage::{LogReader, ReadError, ReadPlan, StorageError};
 use milena_wire::model::{
     BrokerId, LeaderEpoch, Moment, Offset, ProducerEpoch, ProducerId, RemoteLog,
 };
@@ -168,6 +172,30 @@ pub struct View {
     pub leader_epoch: LeaderEpoch,
     /// The threads for blocking reads.
     pub threads: DiskThreads,
+    /// Set while the log may have lost segments.
+    pub(crate) gap_guard: Option<Arc<PartitionGauges>>,
+}
+
+impl View {
+    /// Whether the log may have lost segments, so that a search could miss records.
+    pub fn may_lack_segments(&self) -> bool {
+        self.gap_guard.is_some()
+    }
+
+    /// Like [`LogReader::plan_verified`], but returns `None` instead of skipping records that may be
+    /// lost. Blocks.
+    pub(crate) fn plan_complete(
+        &self,
+        from: Offset,
+        bytes_max: usize,
+        bound: Offset,
+    ) -> Result<Option<ReadPlan>, ReadError> {
+        if self.may_lack_segments() && from < self.local_start_offset {
+            return Ok(None);
+        }
+        let plan = self.log.plan_verified(from, bytes_max, bound, true)?;
+        Ok((!skips_gap(self.gap_guard.as_deref(), from, &plan)).then_some(plan))
+    }
 }
 
 /// Subscribes to high watermark changes until the leader epoch ends.

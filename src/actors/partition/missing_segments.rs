@@ -1,14 +1,14 @@
 //! Keeps a replica that may have lost segments from spreading that loss.
 //!
-//! Invariants: followers receive only a confirmed log start offset. While another replica is in
-//! sync, no read skips offsets that the repairer has not compared with it.
+//! Invariants: followers receive only a confirmed log start offset. No read skips offsets that
+//! the repairer has not compared with the other replicas.
 
 use std::sync::Arc;
 
 use super::PartitionActor;
 use super::lookup::find;
 use crate::log::gauges::PartitionGauges;
-use milena_wire::model::Offset;
+use milena_wire::model::{BrokerId, Offset};
 
 impl PartitionActor {
     /// Like [`Self::log_start_for`], but includes the offsets that may be lost. The metadata has
@@ -21,9 +21,9 @@ impl PartitionActor {
         self.gauges.gaps().confirmed_start(start)
     }
 
-    /// Whether reads of missing offsets must wait. The last in-sync replica serves what it has.
+    /// Whether reads of missing offsets must wait.
     fn withholds_gaps(&self) -> bool {
-        self.gauges.gaps().is_pending() && self.partition.has_others_in_sync()
+        self.gauges.gaps().is_pending()
     }
 
     /// Returns the gauges with which a plan must be checked, if gaps are withheld.
@@ -50,6 +50,14 @@ impl PartitionActor {
         lost.contains(&offset) || self.gauges.gaps().contains(offset)
     }
 
+    /// Records that a follower has fetched offsets which this log may have lost.
+    pub(super) fn note_blocked(&self, follower: BrokerId) {
+        let epoch = self.partition.leader_epoch();
+        if self.gauges.gaps().note_blocked(follower, epoch) {
+            self.wake_repairer();
+        }
+    }
+
     /// Ends the repairer's backoff if this replica leads with a log that needs it. A change of the
     /// leader or of the ISR may have made the check or the handover possible.
     pub(super) fn wake_repairer(&self) {
@@ -61,15 +69,12 @@ impl PartitionActor {
         }
     }
 
-    /// Checkpoints the start offset of a leader after retention. After a crash, a follower that
-    /// was down would otherwise make the deleted segments look lost.
+    /// Checkpoints the start offset after retention. After a crash, the deleted segments would
+    /// otherwise look lost.
     pub(super) fn checkpoint_retention(&self) {
         let image = self.latest_image.load();
         let is_replicated = find(&image, &self.key).is_some_and(|(_, it)| it.replicas.len() > 1);
-        if is_replicated
-            && self.partition.check_leader(None).is_ok()
-            && let Some(dir) = self.dirs.directory_of(&self.name)
-        {
+        if is_replicated && let Some(dir) = self.dirs.directory_of(&self.name) {
             let name = self.name.clone();
             milena_net::spawn(async move {
                 // After a failure, the next periodic checkpoint writes it.

@@ -42,6 +42,9 @@ impl Handler<Read> for PartitionActor {
         {
             reply = self.read_outside_local_log(&mut read, local_start, log_end_offset);
         }
+        if let (Err(ReadFailure::MayBeLost), Some(follower)) = (&reply, read.replica) {
+            self.note_blocked(follower.id);
+        }
         self.count(&reply);
         if let (Some(mut waker), Some(ends), Ok(planned)) = (read.waker.take(), ends, &reply) {
             waker.begin(planned.plan.available(), read.bytes_max);

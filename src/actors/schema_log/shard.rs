@@ -90,10 +90,11 @@ impl SchemaShard {
             }
             let view = context.partitions.leader_view(key, epoch).await;
             let view = view.ok_or(LoadError::Absent)?;
-            let log = view.log;
-            let read = view.threads.run(move || {
-                let from = from.max(log.log_start_offset());
-                let plan = log.plan(from, CHUNK_BYTES, high_watermark, true)?;
+            let threads = view.threads.clone();
+            let read = threads.run(move || {
+                let from = from.max(view.log_start_offset);
+                let plan = view.plan_complete(from, CHUNK_BYTES, high_watermark)?;
+                let plan = plan.ok_or(LoadError::MayBeLost(from))?;
                 let mut batches = BytesMut::new();
                 plan.read(&mut batches).map_err(ReadError::from)?;
                 chunk.batches = batches.into();

@@ -173,6 +173,7 @@ async fn initial_start(context: &ShareContext, identity: &Identity) -> Result<Of
         ShareOffsetReset::Earliest => Ok(view.log_start_offset),
         _ if view.has_stale_high_watermark => Err(ResetError::NotReady),
         ShareOffsetReset::Latest => Ok(view.high_watermark),
+        ShareOffsetReset::ByDuration(_) if view.may_lack_segments() => Err(ResetError::NotReady),
         ShareOffsetReset::ByDuration(age) => {
             let found = first_within(context, identity, &view, age).await?;
             Ok(found.map_or(view.high_watermark, |it| it.min(view.high_watermark)))

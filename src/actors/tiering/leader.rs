@@ -277,6 +277,8 @@ impl Leader {
             return Ok(false);
         };
         let base = match step {
+            // An upload would make the loss of a segment final.
+            CopyStep::Copy(_) if self.gauges.gaps().is_pending() => return Ok(false),
             CopyStep::Copy(_) => self.after_abandoned_uploads(base).await?,
             _ => base,
         };

@@ -227,6 +227,9 @@ impl Lookup<'_> {
             (EARLIEST_PENDING_UPLOAD, 11..) => Ok(view
                 .remote
                 .map(|remote| at(remote.resume_offset().max(local_start)))),
+            (MAX_TIMESTAMP, 7..) | (0.., _) if view.may_lack_segments() => {
+                Err(not_settled(options.version))
+            }
             (MAX_TIMESTAMP, 7..) => visible(self.max_timestamp().await?),
             (..0, _) => Err(ErrorCode::UnsupportedVersion),
             (0.., _) => visible(self.first_at(Timestamp(self.timestamp)).await?),
@@ -268,7 +271,7 @@ impl Lookup<'_> {
     }
 }
 
-/// The error while a new leader has not established its high watermark (KIP-207).
+/// The error while a new leader has not established its high watermark (KIP-207), or checked its log.
 fn not_settled(version: i16) -> ErrorCode {
     match version {
         ..5 => ErrorCode::LeaderNotAvailable,

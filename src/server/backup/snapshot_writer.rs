@@ -192,7 +192,7 @@ impl SnapshotWriter {
         let now = self.clock.wall();
         let view = self.view(source).await?;
         let offsets = view.log_start_offset..view.last_stable_offset;
-        if view.has_stale_high_watermark {
+        if view.has_stale_high_watermark || view.may_lack_segments() {
             return Err(SnapshotError::NotLeader);
         }
         let partition = self.tier.partition(source.key.0, source.key.1);

@@ -9,7 +9,10 @@ use crate::broker::ReadError;
 use milena_metadata::PartitionImage;
 use milena_wire::message;
 use milena_wire::model::health::Kind;
-use milena_wire::protocol::messages::ElectLeadersRequest;
+use milena_wire::protocol::messages::alter_partition_reassignments_request::{
+    ReassignablePartition, ReassignableTopic,
+};
+use milena_wire::protocol::messages::{AlterPartitionReassignmentsRequest, ElectLeadersRequest};
 use milena_wire::record::batches;
 
 const RECORDS: i64 = 35;
@@ -206,36 +209,165 @@ fn a_crash_after_retention_copies_nothing_even_if_a_follower_has_missed_the_dele
     });
 }
 
-#[test]
-fn the_last_in_sync_replica_serves_the_segments_that_it_has() {
-    Simulation::run(1, async |simulation| {
-        let mut scenario = start(&simulation).await;
-        scenario.create_assigned_topic("pair", &[&[1, 3]]).await;
-        let pair = scenario.broker(1).partition("pair", 0);
-        for _ in 0..RECORDS {
+/// Restarts broker 1 without a segment of `pair`, whose other replica is down and has `copied`
+/// records.
+async fn lose_on_last_member(simulation: &Simulation, copied: i64, base: i64) -> Scenario {
+    let mut scenario = start(simulation).await;
+    let assignment: [&[i32]; 1] = [&[1, 3]];
+    scenario.create_assigned_topic("pair", &assignment).await;
+    let alone = [("min.insync.replicas", Some("1"))];
+    let broker = scenario.broker(1);
+    broker.alter_topic("pair", &alone).await.unwrap();
+    for offset in 0..=RECORDS {
+        if offset == copied {
+            scenario.node(3).kill().await;
+            scenario.pass_seconds(40).await;
+        }
+        if offset < RECORDS {
+            let pair = scenario.broker(1).partition("pair", 0);
             pair.send("x".repeat(100_000)).await.unwrap();
         }
+    }
+    scenario.pass_seconds(70).await;
+    scenario.node(1).kill().await;
+    let path = PathBuf::from(format!("/data/pair-0/{base:020}.log"));
+    scenario.node(1).disk().remove_file(&path).unwrap();
+    scenario.restart(1, config_of(1)).await;
+    scenario.pass_seconds(20).await;
+    scenario
+}
+
+/// Returns the offset after the first batch that a read of `pair` gets on its leader.
+async fn read_pair(scenario: &Scenario, offset: i64) -> Result<Offset, ReadError> {
+    let image = scenario.broker(2).image();
+    let leader = image.topic("pair").unwrap().partitions[0].leader;
+    let pair = scenario.broker(leader.0).partition("pair", 0);
+    Ok(pair.read(Offset(offset), 1).await?.next_offset)
+}
+
+#[test]
+fn the_last_in_sync_replica_withholds_a_lost_segment_until_the_other_one_returns_with_it() {
+    for base in [0, 10] {
+        Simulation::run(1, async |simulation| {
+            let mut scenario = lose_on_last_member(&simulation, RECORDS, base).await;
+            // Neither time nor another restart makes the loss final.
+            for _ in 0..2 {
+                let withheld = read_pair(&scenario, base).await.unwrap_err();
+                assert!(!matches!(withheld, ReadError::OffsetOutOfRange { .. }));
+                assert_eq!(read_pair(&scenario, 20).await.unwrap(), Offset(21));
+                assert!(is_reported(&scenario).await);
+                scenario.restart(1, config_of(1)).await;
+                scenario.pass_seconds(70).await;
+            }
+            scenario.restart(3, config_of(3)).await;
+            scenario.pass_seconds(60).await;
+            assert_eq!(read_pair(&scenario, base).await.unwrap(), Offset(base + 1));
+            let path = PathBuf::from(format!("/data/pair-0/{base:020}.log"));
+            assert!(scenario.node(1).files().contains_key(&path));
+            assert!(!is_reported(&scenario).await);
+        });
+    }
+}
+
+#[test]
+fn a_loss_is_accepted_once_the_other_replica_lacks_the_records_or_is_reassigned() {
+    for (base, returns) in [(0, true), (10, true), (0, false), (10, false)] {
+        Simulation::run(1, async |simulation| {
+            let mut scenario = lose_on_last_member(&simulation, 5, base).await;
+            assert!(read_pair(&scenario, base).await.is_err());
+            if returns {
+                scenario.restart(3, config_of(3)).await;
+            } else {
+                let partition = message!(ReassignablePartition {
+                    partition_index: 0,
+                    replicas: Some(vec![1, 2]),
+                });
+                let request = message!(AlterPartitionReassignmentsRequest {
+                    timeout_ms: 10_000,
+                    topics: vec![message!(ReassignableTopic {
+                        name: "pair".into(),
+                        partitions: vec![partition],
+                    })],
+                });
+                scenario.connect(2, 9092).send(request).await.unwrap();
+            }
+            scenario.pass_seconds(60).await;
+            scenario.wait_for_full_isr("pair").await;
+            match read_pair(&scenario, base).await {
+                Err(ReadError::OffsetOutOfRange { .. }) => assert_eq!(base, 0),
+                next => assert_eq!(next.unwrap(), Offset(21)),
+            }
+            assert!(!is_reported(&scenario).await);
+        });
+    }
+}
+
+#[test]
+fn a_start_that_every_in_sync_replica_has_lost_is_restored_from_a_replica_that_was_down() {
+    Simulation::run(1, async |simulation| {
+        let mut scenario = start(&simulation).await;
         scenario.node(3).kill().await;
-        scenario.pass_seconds(70).await;
-        scenario.node(1).kill().await;
-        let first = PathBuf::from(format!("/data/pair-0/{:020}.log", 0));
-        scenario.node(1).disk().remove_file(&first).unwrap();
-        scenario.restart(1, config_of(1)).await;
-        scenario.pass_seconds(20).await;
-        let pair = scenario.broker(1).partition("pair", 0);
-        assert_eq!(pair.offsets().await.unwrap(), Offset(10)..Offset(RECORDS));
-        let lost = pair.read(Offset::ZERO, 1).await;
-        assert!(matches!(lost, Err(ReadError::OffsetOutOfRange { .. })));
-        // Neither time nor another restart makes the loss final.
-        scenario.pass_seconds(70).await;
-        scenario.restart(1, config_of(1)).await;
-        scenario.restart(3, config_of(3)).await;
-        scenario.pass_seconds(60).await;
-        for id in [1, 3] {
-            assert!(
-                scenario.node(id).files().contains_key(&first),
-                "broker {id}"
-            );
+        scenario.pass_seconds(40).await;
+        let first = PathBuf::from(format!("/data/letters-0/{:020}.log", 0));
+        for id in [1, 2] {
+            scenario.node(id).kill().await;
+            scenario.node(id).disk().remove_file(&first).unwrap();
         }
+        scenario.restart_together(&[1, 2], config_of).await;
+        scenario.pass_seconds(70).await;
+        assert!(!read_all(&scenario).await && is_reported(&scenario).await);
+        scenario.restart(3, config_of(3)).await;
+        scenario.pass_seconds(200).await;
+        assert_eq!(stored(&mut scenario), [RECORDS; 3]);
+        assert!(read_all(&scenario).await && !is_reported(&scenario).await);
+    });
+}
+
+#[test]
+fn a_partition_directory_that_is_removed_under_an_idle_leader_is_copied_again() {
+    Simulation::run(1, async |simulation| {
+        let mut scenario = start(&simulation).await;
+        let disk = scenario.node(1).disk();
+        disk.remove_dir_all("/data/letters-0".as_ref()).unwrap();
+        let findings = HealthCheck::new(&simulation, 1).scrub().await.unwrap();
+        assert!(findings.concat().contains("the file is missing"));
+        scenario.pass_seconds(30).await;
+        assert_eq!(stored(&mut scenario), [RECORDS; 3]);
+        assert!(read_all(&scenario).await && !is_reported(&scenario).await);
+    });
+}
+
+#[test]
+fn a_compacted_segment_is_restored_although_no_replica_has_its_last_record() {
+    Simulation::run(1, async |simulation| {
+        let mut scenario = start(&simulation).await;
+        scenario.create_assigned_topic("table", &[&BROKERS]).await;
+        let settings = [
+            ("cleanup.policy", Some("compact")),
+            ("min.cleanable.dirty.ratio", Some("0")),
+        ];
+        let broker = scenario.broker(1);
+        broker.alter_topic("table", &settings).await.unwrap();
+        let table = broker.partition("table", 0);
+        for offset in 0..RECORDS {
+            let key = if offset == 19 { 25 } else { offset }.to_string();
+            let value = [b'x'; 100_000];
+            let append = table.append_record(Some(key.as_bytes()), Some(&value));
+            append.await.unwrap();
+        }
+        scenario.pass_seconds(140).await;
+        let path = PathBuf::from(format!("/data/table-0/{:020}.log", 10));
+        assert!(scenario.node(2).files()[&path].len() < 1_000_000);
+        stop_followers_first(&mut scenario).await;
+        scenario.node(1).disk().remove_file(&path).unwrap();
+        scenario.start(config_of).await;
+        scenario.pass_seconds(90).await;
+        let files = scenario.node(1).files();
+        let logs = files.iter().filter(|(it, _)| {
+            it.starts_with("/data/table-0") && it.extension().is_some_and(|it| it == "log")
+        });
+        let stored = logs.flat_map(|(_, bytes)| batches(bytes).map_while(Result::ok));
+        let records: i32 = stored.map(|it| it.0.records_count).sum();
+        assert_eq!(i64::from(records), RECORDS - 1);
     });
 }

@@ -109,6 +109,15 @@ impl Scenario {
         self.brokers[usize::try_from(id - 1).unwrap()] = broker;
     }
 
+    /// Restarts nodes that need each other for a quorum.
+    pub(super) async fn restart_together(&mut self, ids: &[i32], config: fn(i32) -> ServerConfig) {
+        let members = self.nodes.iter_mut().zip(&mut self.brokers).zip(BROKERS);
+        let starts = members
+            .filter(|(_, id)| ids.contains(id))
+            .map(async |((node, broker), id)| *broker = node.start(config(id)).await.unwrap());
+        futures_util::future::join_all(starts).await;
+    }
+
     /// Stops all three nodes cleanly, at the same time.
     pub(super) async fn stop(&mut self) {
         let stop = |broker: BrokerHandle| spawn_local(async move { broker.stop().await });
