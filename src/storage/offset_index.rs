@@ -7,11 +7,15 @@
 //! left. The cleaner therefore indexes the batches next to gaps, and gives the file a checksum.
 //! Invariant: an index that matches its checksum outweighs the batch headers.
 
+use std::ops::Range;
+use std::path::Path;
+
 use milena_wire::codec::digest;
 use milena_wire::model::Offset;
+use milena_wire::record::BatchHeader;
 
 use super::StorageError;
-use super::disk::DiskFile;
+use super::disk::{Disk, DiskFile, OpenMode};
 use super::index_file::IndexEntry;
 
 /// The size of an entry: relative offset (i32) and position (i32), big-endian.
@@ -107,4 +111,54 @@ pub(crate) fn read_verified(
     let count = u32::try_from(length / ENTRY_SIZE as u64).ok()?;
     entries.extend(OffsetEntry::read_entries(file, count, base_offset).ok()?);
     (Some(checksum_of(base_offset, &entries)) == file.checksum()).then_some(entries)
+}
+
+/// Like [`read_verified`], for the index beside a `.log` file. Returns none if it is not intact.
+pub(crate) fn trusted_entries(
+    disk: &dyn Disk,
+    log: &Path,
+    base_offset: Offset,
+    log_length: u64,
+) -> Vec<OffsetEntry> {
+    let index = disk.open(&log.with_extension("index"), OpenMode::Read).ok();
+    index
+        .and_then(|it| read_verified(&*it, base_offset, log_length))
+        .unwrap_or_default()
+}
+
+/// Returns the entries for a range of positions if the file has a checksum, without verifying it.
+pub(crate) fn entries_within(
+    file: &dyn DiskFile,
+    entries: u32,
+    base_offset: Offset,
+    positions: Range<u64>,
+) -> Option<Vec<OffsetEntry>> {
+    let first = first_entry(file, base_offset)?;
+    let below = |limit| {
+        let is_below = |it: &OffsetEntry| u64::from(it.position) < limit;
+        OffsetEntry::partition_point(file, entries, base_offset, is_below).ok()
+    };
+    let (start, end) = (
+        below(positions.start)? as usize,
+        below(positions.end)? as usize,
+    );
+    let mut bytes = vec![0; end.checked_sub(start)? * ENTRY_SIZE];
+    file.read_exact_at(&mut bytes, (start * ENTRY_SIZE) as u64)
+        .ok()?;
+    let found = bytes
+        .as_chunks()
+        .0
+        .iter()
+        .map(|it| OffsetEntry::decode(it, base_offset));
+    Some([first].into_iter().chain(found).collect())
+}
+
+/// Returns the last offset that `entries` have for the batch at `position`, if it claims another.
+pub(crate) fn contradiction(
+    entries: &[OffsetEntry],
+    position: u64,
+    header: &BatchHeader,
+) -> Option<Offset> {
+    let at = entries.binary_search_by_key(&position, |it| it.position.into());
+    Some(entries[at.ok()?].offset).filter(|it| *it != header.last_offset())
 }

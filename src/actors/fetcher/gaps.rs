@@ -61,7 +61,7 @@ pub(super) async fn compare(
     let members = partition.isr.iter().filter(|_| !gaps.is_empty());
     let sources = Vec::from_iter(members.filter_map(|id| parts.connect(*id)));
     let mut undecided = None;
-    for gap in gaps {
+    for gap in &gaps {
         let mut most = Content::Withheld;
         for source in &sources {
             match content(source, parts, (key, name), gap.clone()).await {
@@ -70,12 +70,26 @@ pub(super) async fn compare(
                 Err(_) => return Comparison::Unknown,
             }
         }
-        undecided = undecided.or((most == Content::Withheld).then_some(gap));
+        if undecided.is_none() && most == Content::Withheld {
+            let (reader, asked) = (log.reader.clone(), gap.clone());
+            let is_accepted = dir
+                .device
+                .run(move || Ok::<_, StorageError>(reader.is_accepted_gap(&asked)));
+            undecided = (!is_accepted.await.unwrap_or(false)).then(|| gap.clone());
+        }
     }
-    match undecided {
-        Some(gap) => decide_alone(parts, name, log, &partition, gap),
-        None => Comparison::Complete,
+    let comparison = undecided.map_or(Comparison::Complete, |gap| {
+        decide_alone(parts, name, log, &partition, gap)
+    });
+    if comparison == Comparison::Complete && log.gauges.gaps().is_pending() && !gaps.is_empty() {
+        let reader = log.reader.clone();
+        // A gap without its mark is only compared again after the next crash.
+        let _ = dir
+            .device
+            .run(move || gaps.iter().try_for_each(|it| reader.accept_gap(it)))
+            .await;
     }
+    comparison
 }
 
 /// Decides on a gap for which no member of the ISR has evidence. Only the leader does that, because
@@ -101,13 +115,19 @@ fn decide_alone(
         let broker = image.brokers.get(id);
         broker.is_none_or(|it| it.fenced && is_removed)
     };
-    let awaited = partition.replicas.iter().find(|id| {
-        !partition.isr.contains(id)
-            && !gaps.is_blocked(**id, partition.leader_epoch)
-            && !is_given_up(id)
-    });
-    if let Some(id) = awaited {
-        return Comparison::Awaits(*id);
+    let absent = partition
+        .replicas
+        .iter()
+        .filter(|id| !partition.isr.contains(id) && !is_given_up(id));
+    let ends = absent.map(|id| (gaps.blocked_at(*id, partition.leader_epoch), *id));
+    match (ends.clone().min(), ends.max()) {
+        (Some((None, id)), _) => return Comparison::Awaits(id),
+        // It has a part of the gap, which can be copied from it once it is in sync.
+        (_, Some((Some(end), id))) if end > gap.start => {
+            gaps.let_pass(id);
+            return Comparison::Awaits(id);
+        }
+        _ => {}
     }
     log::warn!(
         "{name}: no replica has the offsets {} to {}, so reads skip them; unless retention or compaction has removed those records, they are lost",

@@ -27,8 +27,10 @@ struct State {
     start: Range<Offset>,
     /// The gaps that reads have reached: the first offset of each, by the segment that follows.
     reached: BTreeMap<Offset, Offset>,
-    /// The followers whose logs end in a gap, and the leader epoch in which they fetched there.
-    blocked: BTreeMap<BrokerId, LeaderEpoch>,
+    /// The followers whose logs end in a gap, with the leader epoch and the offset of that fetch.
+    blocked: BTreeMap<BrokerId, (LeaderEpoch, Offset)>,
+    /// The follower that may fetch past the gaps, so that it joins the ISR with its part of them.
+    passing: Option<BrokerId>,
     is_lost: bool,
 }
 
@@ -58,14 +60,24 @@ impl UncheckedGaps {
         self.with(|state| state.start.start = state.start.start.max(before));
     }
 
-    /// Records that a follower lacks the missing offsets too. Returns whether that is new.
-    pub(crate) fn note_blocked(&self, follower: BrokerId, epoch: LeaderEpoch) -> bool {
-        self.with(|state| state.blocked.insert(follower, epoch) != Some(epoch)) == Some(true)
+    /// Records that a follower's log ends in a gap. Returns whether that is new.
+    pub(crate) fn note_blocked(&self, follower: BrokerId, at: (LeaderEpoch, Offset)) -> bool {
+        self.with(|state| state.blocked.insert(follower, at) != Some(at)) == Some(true)
     }
 
-    /// Whether a follower has fetched the missing offsets in this leader epoch.
-    pub(crate) fn is_blocked(&self, follower: BrokerId, epoch: LeaderEpoch) -> bool {
-        self.with(|state| state.blocked.get(&follower) == Some(&epoch)) == Some(true)
+    /// Returns the missing offset that a follower has fetched in this leader epoch.
+    pub(crate) fn blocked_at(&self, follower: BrokerId, epoch: LeaderEpoch) -> Option<Offset> {
+        let (fetched_in, offset) = self.with(|state| state.blocked.get(&follower).copied())??;
+        (fetched_in == epoch).then_some(offset)
+    }
+
+    /// Lets this follower alone fetch past the gaps.
+    pub(crate) fn let_pass(&self, follower: BrokerId) {
+        self.with(|state| state.passing = Some(follower));
+    }
+
+    pub(crate) fn may_pass(&self, follower: BrokerId) -> bool {
+        self.with(|state| state.passing == Some(follower)) == Some(true)
     }
 
     /// Whether the log is unchecked, or is known to lack records.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::PartitionActor;
 use super::lookup::find;
 use crate::log::gauges::PartitionGauges;
-use milena_wire::model::{BrokerId, Offset};
+use milena_wire::model::{BrokerId, LeaderEpoch, Offset};
 
 impl PartitionActor {
     /// Like [`Self::log_start_for`], but includes the offsets that may be lost. The metadata has
@@ -51,9 +51,18 @@ impl PartitionActor {
     }
 
     /// Records that a follower has fetched offsets which this log may have lost.
-    pub(super) fn note_blocked(&self, follower: BrokerId) {
+    pub(super) fn note_blocked(
+        &self,
+        follower: BrokerId,
+        offset: Offset,
+        last_epoch: Option<LeaderEpoch>,
+    ) {
+        // Before the log's start, only an equal epoch shows that the follower has not diverged.
+        let start = self.reader.log_start_offset();
+        let is_usable = offset >= start || last_epoch == self.reader.epoch_for(start);
+        let offset = if is_usable { offset } else { Offset::ZERO };
         let epoch = self.partition.leader_epoch();
-        if self.gauges.gaps().note_blocked(follower, epoch) {
+        if self.gauges.gaps().note_blocked(follower, (epoch, offset)) {
             self.wake_repairer();
         }
     }

@@ -43,7 +43,7 @@ impl Handler<Read> for PartitionActor {
             reply = self.read_outside_local_log(&mut read, local_start, log_end_offset);
         }
         if let (Err(ReadFailure::MayBeLost), Some(follower)) = (&reply, read.replica) {
-            self.note_blocked(follower.id);
+            self.note_blocked(follower.id, read.offset, read.last_fetched_epoch);
         }
         self.count(&reply);
         if let (Some(mut waker), Some(ends), Ok(planned)) = (read.waker.take(), ends, &reply) {
@@ -233,15 +233,22 @@ impl PartitionActor {
         }
     }
 
-    /// Fails if the tier or another replica must serve the offset.
-    fn check_local(&self, read: &Read) -> Result<(), ReadFailure> {
+    /// Returns the offset to read from, unless the tier or another replica must serve it.
+    fn local_offset(&self, read: &Read) -> Result<Offset, ReadFailure> {
         if read.replica.is_some() && self.has_moved_to_tier(read.offset, read.last_fetched_epoch) {
             Err(ReadFailure::MovedToTier)
-        } else if self.is_withheld(read.offset) {
-            Err(ReadFailure::MayBeLost)
+        } else if !self.is_withheld(read.offset) {
+            Ok(read.offset)
+        } else if self.passes_gaps(read) {
+            Ok(read.offset.max(self.reader.log_start_offset()))
         } else {
-            Ok(())
+            Err(ReadFailure::MayBeLost)
         }
+    }
+
+    fn passes_gaps(&self, read: &Read) -> bool {
+        read.replica
+            .is_some_and(|it| self.gauges.gaps().may_pass(it.id))
     }
 
     fn read(&mut self, read: &Read) -> Result<PlannedRead, ReadFailure> {
@@ -251,15 +258,15 @@ impl PartitionActor {
         if let Some(fetch) = &follower {
             self.partition.check_follower(fetch)?;
         }
-        self.check_local(read)?;
-        let diverging = self.divergence(read.last_fetched_epoch, read.offset)?;
+        let from = self.local_offset(read)?;
+        let diverging = self.divergence(read.last_fetched_epoch, from)?;
         // A reader that must truncate, or switch to another replica, gets no records.
         let is_throttled = follower.is_some() && self.is_throttled();
         let (offset, bound) = match (diverging, nearest) {
             (None, None) if is_throttled && self.must_wait_for_throttle(&read.replica) => {
-                (read.offset, read.offset)
+                (from, from)
             }
-            (None, None) => (read.offset, bound),
+            (None, None) => (from, bound),
             _ => (self.reader.log_start_offset(), Offset::ZERO),
         };
         let (plan, deferred) = self.reader.plan_or_defer(
@@ -268,7 +275,7 @@ impl PartitionActor {
             read.whole_first_batch,
             self.clock.wall(),
         )?;
-        let gap_guard = self.gap_guard();
+        let gap_guard = self.gap_guard().filter(|_| !self.passes_gaps(read));
         if skips_gap(gap_guard.as_deref(), offset, &plan) {
             return Err(ReadFailure::MayBeLost);
         }

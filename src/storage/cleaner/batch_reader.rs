@@ -8,6 +8,8 @@ use std::sync::Arc;
 
 use crate::StorageError;
 use crate::disk::DiskFile;
+use crate::offset_index::{self, OffsetEntry};
+use crate::scrub::walk::Fault;
 use crate::segment::scan::Located;
 use crate::segment::{SegmentInfo, fits_relative};
 use milena_wire::model::Offset;
@@ -27,6 +29,8 @@ pub(crate) struct BatchReader<'a> {
     base_offset: Offset,
     expected: Offset,
     end: u64,
+    /// The entries of an offset index that is known to be intact.
+    pub(super) trusted: Vec<OffsetEntry>,
     /// The file's content from `buffer_position`, valid up to `filled`.
     buffer: &'a mut Vec<u8>,
     buffer_position: u64,
@@ -51,6 +55,7 @@ impl<'a> BatchReader<'a> {
             base_offset: info.base_offset,
             expected: info.base_offset,
             end: info.size,
+            trusted: Vec::new(),
             buffer,
             buffer_position: position,
             filled: 0,
@@ -91,6 +96,10 @@ impl<'a> BatchReader<'a> {
         if !verify_crc(bytes) {
             let offset = header.base_offset;
             return Err(self.damaged(format!("the checksum of the batch at {offset} is wrong")));
+        }
+        if let Some(indexed) = offset_index::contradiction(&self.trusted, self.position(), header) {
+            let claimed = header.last_offset();
+            return Err(self.damaged(Fault::Moved { claimed, indexed }.to_string()));
         }
         let in_order = header.base_offset >= self.expected && header.last_offset_delta >= 0;
         if !in_order || !fits_relative(self.base_offset, header.last_offset()) {

@@ -11,7 +11,9 @@ use std::sync::Arc;
 use crate::LogConfig;
 use crate::StorageError;
 use crate::disk::{Disk, DiskFile};
+use crate::offset_index::trusted_entries;
 use crate::segment::SegmentInfo;
+use crate::segment::names::{FileKind, FileName};
 use crate::transaction_index::AbortedTransaction;
 use milena_wire::model::{LeaderEpoch, Offset, Timestamp};
 use milena_wire::record::{BatchHeader, RecordView, empty_batch};
@@ -131,6 +133,9 @@ impl<'a> GroupRewriter<'a> {
             is_last,
         };
         let mut source = BatchReader::new(Arc::clone(file), info, 0, &mut input);
+        let name = FileName::live(info.base_offset, FileKind::Log).to_string();
+        let path = self.place.directory.join(name);
+        source.trusted = trusted_entries(&**self.place.disk, &path, info.base_offset, info.size);
         let result = self.add_batches(&mut source, &segment, pace);
         self.buffers.input = input;
         self.stats.segments_read += 1;

@@ -4,6 +4,7 @@
 //! the scrubber inspects all segments in turn. An inspection never modifies the file, so an
 //! operator can examine or restore it.
 
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -228,6 +229,30 @@ impl LogReader {
         })
     }
 
+    /// Records that no replica has the offsets of a gap before a segment. The attribute of that
+    /// segment's time index holds the gap's start. Blocks.
+    ///
+    /// # Errors
+    /// Fails if that index cannot be opened.
+    #[doc(hidden)]
+    pub fn accept_gap(&self, gap: &Range<Offset>) -> Result<(), StorageError> {
+        if !self.is_accepted_gap(gap) {
+            let path = self.current().path(gap.end, FileKind::TimeIndex);
+            let index = self.shared.disk.open(&path, OpenMode::Write)?;
+            index.set_checksum(gap.start.0.cast_unsigned());
+        }
+        Ok(())
+    }
+
+    /// Whether [`LogReader::accept_gap`] was called for this gap. Blocks.
+    #[doc(hidden)]
+    pub fn is_accepted_gap(&self, gap: &Range<Offset>) -> bool {
+        let path = self.current().path(gap.end, FileKind::TimeIndex);
+        let index = self.shared.disk.open(&path, OpenMode::Read);
+        let start = index.ok().and_then(|it| it.checksum());
+        start.is_some_and(|it| it.cast_signed() <= gap.start.0)
+    }
+
     /// Returns the base offset of the first closed segment after `behind`.
     pub fn rolled_segment_behind(&self, behind: Option<Offset>) -> Option<Offset> {
         let view = self.shared.view();
@@ -273,10 +298,9 @@ impl LogReader {
             }
             file => file?,
         };
-        let index = self.shared.path(segment, FileKind::OffsetIndex);
-        let index = self.shared.disk.open(&index, OpenMode::Read).ok();
-        let trusted = index.and_then(|it| offset_index::read_verified(&*it, segment, info.size));
-        let trusted = trusted.filter(|_| !is_swapping).unwrap_or_default();
+        let mut trusted =
+            offset_index::trusted_entries(&*self.shared.disk, &path, segment, info.size);
+        trusted.retain(|_| !is_swapping);
         Ok(Some(Inspection {
             reader: self.clone(),
             info,

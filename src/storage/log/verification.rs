@@ -5,8 +5,11 @@
 use std::sync::Arc;
 
 use crate::StorageError;
+use crate::disk::DiskFile;
+use crate::offset_index;
 use crate::read_plan::ReadPlan;
 use crate::scrub::walk::{Extent, Walk};
+use crate::segment::names::FileKind;
 use crate::segment::scan::Located;
 use milena_wire::model::Offset;
 
@@ -52,7 +55,7 @@ impl LogReader {
             epochs: self.shared.view().epochs.clone(),
         };
         let end = extent.length;
-        let intact = Walk::new(Arc::clone(&file), extent).intact_batches(start)?;
+        let intact = self.intact_batches(&file, extent, start)?;
         if intact.is_none_or(|(_, last)| last.end() < end) {
             self.shared.suspect(plan.segment);
             plan.complete = true;
@@ -70,6 +73,41 @@ impl LogReader {
             warm: true,
             ..plan
         })
+    }
+
+    /// Walks a range, and compares its batches with the index of a compacted segment. The whole
+    /// index is verified only if they differ.
+    fn intact_batches(
+        &self,
+        file: &Arc<dyn DiskFile>,
+        extent: Extent,
+        start: u64,
+    ) -> Result<Option<(Located, Located)>, StorageError> {
+        let (base, end) = (extent.base_offset, extent.length);
+        let walk = |entries| {
+            Walk::new(Arc::clone(file), extent.clone())
+                .trusting(entries)
+                .intact_batches(start)
+        };
+        let view = self.shared.view();
+        let info = view.segments.position_of(base).map(|at| view.segments[at]);
+        drop(view);
+        let indexed = info.filter(|it| it.offset_entries > 0).and_then(|info| {
+            let index = self.shared.handle(base, FileKind::OffsetIndex).ok()?;
+            let entries =
+                offset_index::entries_within(&*index, info.offset_entries, base, start..end)?;
+            Some((entries, index, info.size))
+        });
+        let Some((entries, index, size)) = indexed else {
+            return walk(Vec::new());
+        };
+        let intact = walk(entries)?;
+        if intact.is_some_and(|(_, last)| last.end() == end)
+            || offset_index::read_verified(&*index, base, size).is_some()
+        {
+            return Ok(intact);
+        }
+        walk(Vec::new())
     }
 
     /// Checks that a read really starts inside the batch `first`.

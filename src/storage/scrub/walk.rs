@@ -14,7 +14,7 @@ use std::sync::Arc;
 use crate::StorageError;
 use crate::disk::DiskFile;
 use crate::leader_epochs::LeaderEpochs;
-use crate::offset_index::OffsetEntry;
+use crate::offset_index::{self, OffsetEntry};
 use crate::segment::fits_relative;
 use crate::segment::scan::Located;
 use milena_wire::model::{LeaderEpoch, Offset};
@@ -454,12 +454,9 @@ impl Walk {
     }
 
     fn index_fault(&self, position: u64, header: &BatchHeader) -> Option<Fault> {
-        let at = self
-            .trusted
-            .binary_search_by_key(&position, |it| it.position.into());
-        let indexed = self.trusted[at.ok()?].offset;
+        let indexed = offset_index::contradiction(&self.trusted, position, header)?;
         let claimed = header.last_offset();
-        (indexed != claimed).then_some(Fault::Moved { claimed, indexed })
+        Some(Fault::Moved { claimed, indexed })
     }
 
     fn epoch_fault(&self, header: &BatchHeader) -> Option<Fault> {

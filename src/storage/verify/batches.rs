@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use crate::StorageError;
 use crate::disk::{Disk, OpenMode};
+use crate::offset_index;
 use crate::scrub::walk::{Extent, Step, Walk};
 use crate::segment::scan::Located;
 use milena_wire::model::{Offset, Timestamp};
@@ -54,7 +55,8 @@ pub(super) fn check_batches(
     report: FindingSink<'_>,
 ) -> Result<Batches, StorageError> {
     let file = disk.open(path, OpenMode::Read)?;
-    let mut walk = Walk::new(file, extent);
+    let trusted = offset_index::trusted_entries(&**disk, path, extent.base_offset, extent.length);
+    let mut walk = Walk::new(file, extent).trusting(trusted);
     let mut found = Batches::default();
     let mut max_so_far = Timestamp::NONE;
     let mut bytes = Vec::new();

@@ -241,7 +241,7 @@ async fn lose_on_last_member(simulation: &Simulation, copied: i64, base: i64) ->
 async fn read_pair(scenario: &Scenario, offset: i64) -> Result<Offset, ReadError> {
     let image = scenario.broker(2).image();
     let leader = image.topic("pair").unwrap().partitions[0].leader;
-    let pair = scenario.broker(leader.0).partition("pair", 0);
+    let pair = scenario.broker(leader.0.max(1)).partition("pair", 0);
     Ok(pair.read(Offset(offset), 1).await?.next_offset)
 }
 
@@ -273,7 +273,7 @@ fn the_last_in_sync_replica_withholds_a_lost_segment_until_the_other_one_returns
 fn a_loss_is_accepted_once_the_other_replica_lacks_the_records_or_is_reassigned() {
     for (base, returns) in [(0, true), (10, true), (0, false), (10, false)] {
         Simulation::run(1, async |simulation| {
-            let mut scenario = lose_on_last_member(&simulation, 5, base).await;
+            let mut scenario = lose_on_last_member(&simulation, base / 2, base).await;
             assert!(read_pair(&scenario, base).await.is_err());
             if returns {
                 scenario.restart(3, config_of(3)).await;
@@ -293,10 +293,44 @@ fn a_loss_is_accepted_once_the_other_replica_lacks_the_records_or_is_reassigned(
             }
             scenario.pass_seconds(60).await;
             scenario.wait_for_full_isr("pair").await;
-            match read_pair(&scenario, base).await {
-                Err(ReadError::OffsetOutOfRange { .. }) => assert_eq!(base, 0),
-                next => assert_eq!(next.unwrap(), Offset(21)),
+            // The decision outlasts a crash, also without the other replica.
+            for crashes in [returns, false] {
+                match read_pair(&scenario, base).await {
+                    Err(ReadError::OffsetOutOfRange { .. }) => assert_eq!(base, 0),
+                    next => assert_eq!(next.unwrap(), Offset(21)),
+                }
+                assert!(!is_reported(&scenario).await);
+                if crashes {
+                    scenario.node(3).kill().await;
+                    scenario.pass_seconds(40).await;
+                    scenario.node(1).kill().await;
+                    scenario.restart(1, config_of(1)).await;
+                    scenario.pass_seconds(20).await;
+                }
             }
+        });
+    }
+}
+
+#[test]
+fn a_follower_that_has_a_part_of_a_lost_segment_restores_that_part() {
+    for (base, next) in [(0, 11), (10, 21)] {
+        Simulation::run(1, async |simulation| {
+            let mut scenario = lose_on_last_member(&simulation, base + 8, base).await;
+            scenario.restart(3, config_of(3)).await;
+            for _ in 0..300 {
+                let read = read_pair(&scenario, base).await;
+                assert!(!read.is_ok_and(|it| it > Offset(base + 1)));
+                simulation.pass(Duration::from_millis(200)).await;
+            }
+            scenario.wait_for_full_isr("pair").await;
+            scenario.node(3).kill().await;
+            scenario.pass_seconds(40).await;
+            assert_eq!(
+                read_pair(&scenario, base + 7).await.unwrap(),
+                Offset(base + 8)
+            );
+            assert_eq!(read_pair(&scenario, base + 8).await.unwrap(), Offset(next));
             assert!(!is_reported(&scenario).await);
         });
     }

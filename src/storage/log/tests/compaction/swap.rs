@@ -364,11 +364,10 @@ fn a_flipped_base_offset_next_to_a_gap_is_found_and_makes_no_read_skip_a_batch()
                 plan.read(&mut bytes).unwrap();
                 let expected = headers.iter().find(|it| it.last_offset() >= from);
                 let found = BatchHeader::parse(&bytes).unwrap();
-                assert_eq!(
-                    found.crc,
-                    expected.unwrap().crc,
-                    "{from}: {header:?}, bit {bit}"
-                );
+                assert_eq!(Some(&found), expected, "{from}: {header:?}, bit {bit}");
+            }
+            if let Ok(plan) = reader.plan_verified(Offset::ZERO, 1 << 20, Offset(45), true) {
+                assert!(plan.length() <= position, "{header:?}, bit {bit}");
             }
             let mut inspection = reader.inspect(Offset::ZERO).unwrap().unwrap();
             while !inspection.step().unwrap() {}
@@ -379,4 +378,10 @@ fn a_flipped_base_offset_next_to_a_gap_is_found_and_makes_no_read_skip_a_batch()
         }
         position += header.size();
     }
+    // Compaction must not make a new offset permanent.
+    assert!(disk.flip_bit(&path, 7, 1));
+    table.append(&pairs(&[("7", Some("w"))], 5), 5);
+    table.log.roll(Timestamp(6)).unwrap();
+    table.flush();
+    assert!(table.clean(7).is_err());
 }
