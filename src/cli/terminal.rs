@@ -1,12 +1,13 @@
 //! Colours, progress bars and confirmation prompts, none of which is ever written to a pipe or a
 //! file, and the escaping of text that could control a terminal.
 
-use std::borrow::Cow;
 use std::io::{IsTerminal, Write as _};
 use std::time::Duration;
 
 use anstyle::{AnsiColor, Style};
 use tokio::time::Instant;
+
+pub(super) use milena_wire::model::{escape_controls, escape_json_controls};
 
 /// The width of a progress bar in characters.
 const BAR_WIDTH: u64 = 30;
@@ -32,33 +33,6 @@ pub(super) fn styled(style: Style, text: &str, stream: &impl IsTerminal) -> Stri
 
 fn supports_escapes(stream: &impl IsTerminal) -> bool {
     stream.is_terminal() && std::env::var_os("TERM").is_none_or(|name| name != "dumb")
-}
-
-/// Escapes the control characters other than line feeds and tabs. Names such as group ids come from
-/// untrusted clients.
-pub(super) fn escape_controls(text: &str) -> Cow<'_, str> {
-    escape_with(text, |it| it.escape_default().to_string())
-}
-
-/// Like [`escape_controls`], in the syntax of JSON, whose writers escape only some of them.
-pub(super) fn escape_json_controls(json: &str) -> Cow<'_, str> {
-    escape_with(json, |it| format!("\\u{:04x}", u32::from(it)))
-}
-
-fn escape_with(text: &str, escape: fn(char) -> String) -> Cow<'_, str> {
-    let is_unsafe = |character: char| character.is_control() && !matches!(character, '\n' | '\t');
-    if !text.contains(is_unsafe) {
-        return Cow::Borrowed(text);
-    }
-    let mut escaped = String::with_capacity(text.len());
-    for character in text.chars() {
-        if is_unsafe(character) {
-            escaped += &escape(character);
-        } else {
-            escaped.push(character);
-        }
-    }
-    Cow::Owned(escaped)
 }
 
 /// Returns whether there is a user who can answer a question.

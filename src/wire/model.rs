@@ -37,7 +37,9 @@ pub use recent::{RECENT_MAX, Recent, RecentCount};
 #[doc(hidden)]
 pub use remote_log::{CopiedSegment, ManifestId, RemoteLog, RemoteLogChange};
 #[doc(hidden)]
-pub use shown::{is_hidden, shell_operand, shell_word, shown, shown_path};
+pub use shown::{
+    escape_controls, escape_json_controls, is_hidden, shell_operand, shell_word, shown, shown_path,
+};
 pub use time::{Moment, Timestamp};
 pub use topic_name::{
     CONSUMER_OFFSETS, InvalidTopicName, SHARE_GROUP_STATE, TRANSACTION_STATE, TopicPartition,

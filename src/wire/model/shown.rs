@@ -5,6 +5,7 @@
 //! control or bidirectional formatting characters. Printable characters of all scripts are
 //! unchanged.
 
+use std::borrow::Cow;
 use std::fmt::{self, Display, Write};
 use std::path::{self, Path};
 
@@ -120,9 +121,57 @@ pub fn is_hidden(character: char) -> bool {
             | '\u{e0000}'..='\u{e007f}')
 }
 
+/// Escapes the characters that could control a terminal or reorder its text, except for line feeds
+/// and tabs. Unlike [`shown`], it keeps the joiners that scripts and emoji need.
+#[doc(hidden)]
+pub fn escape_controls(text: &str) -> Cow<'_, str> {
+    escape_with(text, |it| it.escape_default().to_string())
+}
+
+/// Like [`escape_controls`], in the syntax of JSON, whose writers escape only some of them.
+#[doc(hidden)]
+pub fn escape_json_controls(json: &str) -> Cow<'_, str> {
+    escape_with(json, |it| format!("\\u{:04x}", u32::from(it)))
+}
+
+fn escape_with(text: &str, escape: fn(char) -> String) -> Cow<'_, str> {
+    let is_unsafe = |character: char| match character {
+        '\n' | '\t' => false,
+        '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}' => {
+            true
+        }
+        _ => character.is_control(),
+    };
+    if !text.contains(is_unsafe) {
+        return Cow::Borrowed(text);
+    }
+    let mut escaped = String::with_capacity(text.len());
+    for character in text.chars() {
+        if is_unsafe(character) {
+            escaped += &escape(character);
+        } else {
+            escaped.push(character);
+        }
+    }
+    Cow::Owned(escaped)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn reordering_characters_are_escaped_and_joiners_are_kept() {
+        let text = "a\u{202e}b\u{2066}\u{200d}\u{9b}\n";
+        assert_eq!(
+            escape_controls(text),
+            "a\\u{202e}b\\u{2066}\u{200d}\\u{9b}\n"
+        );
+        assert_eq!(
+            escape_json_controls(text),
+            "a\\u202eb\\u2066\u{200d}\\u009b\n"
+        );
+    }
 
     #[test]
     fn invisible_characters_are_escaped() {
