@@ -19,6 +19,8 @@ const UNREPORTED: [(&str, i16); 3] = [
 
 /// The maximum number of nodes whose reports are kept.
 const REPORTS_MAX: usize = 10_000;
+/// The maximum number of nodes that a refusal names.
+const NAMED_MAX: usize = 5;
 
 /// The highest level of each feature.
 pub(super) type Levels = BTreeMap<String, i16>;
@@ -61,9 +63,14 @@ impl FeatureReports {
         updates: &[&FeatureUpdate],
     ) -> Result<(), Refusal> {
         for update in updates {
-            if let Some(node) = nodes.iter().find(|node| !self.supports(**node, update)) {
+            let lacking = nodes.iter().filter(|node| !self.supports(**node, update));
+            let named = lacking
+                .take(NAMED_MAX)
+                .map(|node| format!("Node {node} is stopped or runs an older release. "));
+            let named = String::from_iter(named);
+            if !named.is_empty() {
                 return Err(Refusal::InvalidUpdateVersion(format!(
-                    "Invalid update version {} for feature {}. Node {node} is stopped or runs an older release. Upgrade and start it, or unregister it.",
+                    "Invalid update version {} for feature {}. {named}Upgrade and start each such node, or unregister it.",
                     update.level, update.feature
                 )));
             }
