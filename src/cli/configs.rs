@@ -445,12 +445,11 @@ async fn alter(session: &Session, arguments: &ConfigsArguments) -> Done {
 fn assignments(text: &str) -> Result<Vec<(String, String)>, String> {
     let mut parts = Vec::new();
     let mut part = String::new();
-    let mut is_list = false;
+    let mut depth = 0usize;
     for character in text.chars() {
+        depth = nesting(depth, character);
         match character {
-            '[' => is_list = true,
-            ']' => is_list = false,
-            ',' if !is_list => parts.push(std::mem::take(&mut part)),
+            ',' if depth == 0 => parts.push(std::mem::take(&mut part)),
             _ => part.push(character),
         }
     }
@@ -459,13 +458,31 @@ fn assignments(text: &str) -> Result<Vec<(String, String)>, String> {
         // The error does not quote the part, which may be the rest of a password with a comma.
         let message = "an entry of --add-config is not key=value; put a value that contains commas in brackets, as in cleanup.policy=[compact,delete]";
         let (key, value) = part.split_once('=').ok_or(message)?;
-        Ok((key.trim().to_owned(), value.trim().to_owned()))
+        Ok((key.trim().to_owned(), unbracketed(value.trim()).to_owned()))
     };
     parts
         .into_iter()
         .filter(|part| !part.trim().is_empty())
         .map(pair)
         .collect()
+}
+
+fn nesting(depth: usize, character: char) -> usize {
+    match character {
+        '[' => depth + 1,
+        ']' => depth.saturating_sub(1),
+        _ => depth,
+    }
+}
+
+/// Removes one pair of brackets around a whole value. Others belong to it, as in a pattern.
+fn unbracketed(value: &str) -> &str {
+    let inner = value.strip_prefix('[').and_then(|it| it.strip_suffix(']'));
+    let stays_open = |text: &&str| {
+        let depths = |depth, it| Some(nesting(depth, it)).filter(|depth| *depth > 0);
+        text.chars().try_fold(1, depths).is_some()
+    };
+    inner.filter(stays_open).map_or(value, str::trim)
 }
 
 #[cfg(test)]
@@ -513,5 +530,7 @@ mod tests {
         ];
         assert_eq!(found, expected.map(|(k, v)| (k.to_owned(), v.to_owned())));
         assert!(assignments("retention.ms").is_err());
+        let found = assignments("a=[a-z]+-[0-9],b=[[a-z]{1,9}]").unwrap();
+        assert_eq!([&found[0].1, &found[1].1], ["[a-z]+-[0-9]", "[a-z]{1,9}"]);
     }
 }
