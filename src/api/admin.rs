@@ -4,8 +4,8 @@
 pub(crate) mod alter_configs;
 pub(crate) mod alter_partition_reassignments;
 pub mod alter_replica_log_dirs;
-mod config_changes;
-mod config_resource;
+pub(crate) mod config_changes;
+pub(crate) mod config_resource;
 pub(crate) mod create_partitions;
 pub(crate) mod create_topics;
 pub(crate) mod delete_topics;

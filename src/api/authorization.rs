@@ -1,4 +1,4 @@
-//! The broker's authorizer and its audit log.
+//! The broker's authorizer and its log.
 //!
 //! One [`Authorization`] is shared by all connections, and handlers use it only through
 //! `request_context`. The log has Kafka's format and its own logger (`kafka.authorizer.logger`):
@@ -14,6 +14,7 @@ use log::Level;
 
 use milena_metadata::Image;
 use milena_security::authorizer::Rule;
+use milena_security::identity::Groups;
 use milena_security::{Action, Authorizer, StandardAuthorizer};
 use milena_telemetry::warnings::RateLimitedWarnings;
 
@@ -82,11 +83,28 @@ impl Authorization {
         }
     }
 
-    /// Whether the action is allowed. `request` is the request name for the log.
-    pub fn allows(&self, action: &Action<'_>, request: &str, logging: DenialLogging) -> bool {
+    /// Returns the authorizer and the current ACLs, unless the host program decides.
+    pub(super) fn acls(&self) -> Option<(&StandardAuthorizer, Arc<Image>)> {
+        match &self.backend {
+            Backend::Acls(authorizer, image) => Some((authorizer, image.load_full())),
+            Backend::Host(_) => None,
+        }
+    }
+
+    /// Whether the action is allowed. `groups` are those of the principal's token, and `request` is
+    /// the request name for the log.
+    pub fn allows(
+        &self,
+        action: &Action<'_>,
+        groups: &Groups,
+        request: &str,
+        logging: DenialLogging,
+    ) -> bool {
         let (allowed, rule) = match &self.backend {
             Backend::Acls(authorizer, image) => {
-                authorizer.judge(&image.load().security.acl_index, action)
+                let security = &image.load().security;
+                let groups = [groups, security.members.groups_of(action.principal)];
+                authorizer.judge_member(&security.acl_index, action, groups)
             }
             Backend::Host(authorizer) => (authorizer.authorize(action), Rule::Default),
         };
@@ -95,10 +113,17 @@ impl Authorization {
     }
 
     /// Whether the action is allowed on at least one resource of its type.
-    pub(super) fn allows_for_any(&self, action: &Action<'_>, request: &str) -> bool {
+    pub(super) fn allows_for_any(
+        &self,
+        action: &Action<'_>,
+        groups: &Groups,
+        request: &str,
+    ) -> bool {
         let (allowed, rule) = match &self.backend {
             Backend::Acls(authorizer, image) => {
-                authorizer.judge_by_resource_type(&image.load().security.acl_index, action)
+                let security = &image.load().security;
+                let groups = [groups, security.members.groups_of(action.principal)];
+                authorizer.judge_member_by_resource_type(&security.acl_index, action, groups)
             }
             Backend::Host(host) => (host.authorize_by_resource_type(action), Rule::Default),
         };

@@ -2,6 +2,7 @@
 //! connection always has a principal, which is anonymous until the client authenticates.
 
 use std::cell::{Cell, OnceCell, Ref, RefCell};
+use std::collections::HashSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -12,8 +13,10 @@ use crate::data::produce::producer_admission::ProducerAdmission;
 use crate::data::share::sessions::SessionOwner;
 use crate::quotas::Throttle;
 use milena_net::WaitingBytes;
+use milena_security::identity::{Groups, Identity};
 use milena_security::sasl::Login;
 use milena_security::{Action, Principal};
+use milena_telemetry::audit::{AuditLog, EventType};
 use milena_wire::model::Moment;
 use milena_wire::protocol::messages::StrBytes;
 
@@ -30,13 +33,6 @@ pub struct ClientSoftware {
 /// listener, because those names are upper case.
 pub const IN_PROCESS: &str = "in-process";
 
-/// The node that sends requests on behalf of one of its in-process clients.
-#[derive(Debug, Clone)]
-pub(super) struct Impersonator {
-    pub(super) principal: Principal,
-    pub(super) host: Arc<str>,
-}
-
 /// The state that persists across the requests of one connection. It is cloned only to move to
 /// another thread.
 #[derive(Debug, Clone)]
@@ -52,7 +48,13 @@ pub struct Connection {
     /// Whether a controller listener accepted the connection.
     pub(super) is_to_controller: bool,
     principal: RefCell<Principal>,
-    impersonator: Option<Impersonator>,
+    /// The groups that the client's token names.
+    groups: RefCell<Groups>,
+    /// The node that sends requests on behalf of one of its in-process clients.
+    impersonator: Option<Identity>,
+    pub(super) audit: AuditLog,
+    /// The reads and writes that the audit log has recorded, by topic.
+    pub(super) audited: RefCell<HashSet<(EventType, Box<str>)>>,
     by_token: Cell<bool>,
     software: RefCell<Option<ClientSoftware>>,
     client_id: RefCell<String>,
@@ -87,7 +89,10 @@ impl Connection {
             client_port: None,
             is_to_controller: false,
             principal: RefCell::new(Principal::anonymous()),
+            groups: RefCell::default(),
             impersonator: None,
+            audit: AuditLog::default(),
+            audited: RefCell::default(),
             by_token: Cell::new(false),
             software: RefCell::new(None),
             client_id: RefCell::default(),
@@ -123,36 +128,54 @@ impl Connection {
 
     /// The connection of an in-process client of another node, relayed over that node's connection.
     /// It has the same listener and host as on the client's own broker.
-    pub(super) fn impersonated(principal: Principal, host: &str, node: &Connection) -> Connection {
+    pub(super) fn impersonated(identity: Identity, node: &Connection) -> Connection {
         Connection {
-            principal: RefCell::new(principal),
-            impersonator: Some(Impersonator {
-                principal: node.principal().clone(),
-                host: Arc::clone(&node.client_host),
-            }),
+            impersonator: Some(node.identity()),
             by_token: node.by_token.clone(),
-            ..Connection::anonymous(IN_PROCESS, host)
+            audit: node.audit.clone(),
+            ..Connection::in_process(identity)
         }
     }
 
+    /// Creates the connection of a client inside this process.
+    pub fn in_process(identity: Identity) -> Connection {
+        Connection {
+            principal: RefCell::new(identity.principal),
+            groups: RefCell::new(identity.groups),
+            ..Connection::anonymous(IN_PROCESS, identity.host)
+        }
+    }
+
+    /// Makes the connection record its events in `audit`.
+    pub fn with_audit(self, audit: &AuditLog) -> Connection {
+        let audit = audit.clone();
+        Connection { audit, ..self }
+    }
+
     /// The node that relays this connection, if any.
-    pub(super) fn impersonator(&self) -> Option<&Impersonator> {
+    pub(super) fn impersonator(&self) -> Option<&Identity> {
         self.impersonator.as_ref()
+    }
+
+    /// Returns a copy of what ACLs match.
+    pub(super) fn identity(&self) -> Identity {
+        Identity {
+            principal: self.principal().clone(),
+            groups: self.groups.borrow().clone(),
+            host: Arc::clone(&self.client_host),
+        }
     }
 
     /// Whether `allows` holds for the principal, and also for the impersonator if there is one.
     pub(super) fn is_allowed(
         &self,
         action: &Action<'_>,
-        allows: impl Fn(&Action<'_>) -> bool,
+        allows: impl Fn(&Action<'_>, &Groups) -> bool,
     ) -> bool {
-        allows(action)
+        allows(action, &self.groups.borrow())
             && self.impersonator().is_none_or(|node| {
-                allows(&Action {
-                    principal: &node.principal,
-                    host: &node.host,
-                    ..*action
-                })
+                let action = node.action(action.operation, action.resource, action.name);
+                allows(&action, &node.groups)
             })
     }
 
@@ -166,9 +189,18 @@ impl Connection {
         self.throttle.forget();
     }
 
+    /// Sets the principal of a TLS handshake, which is anonymous without a client certificate.
+    pub fn accept_certificate(&self, principal: Principal) {
+        if principal != Principal::anonymous() {
+            crate::audit::login(self, "SSL", Some(&principal), None);
+        }
+        self.authenticate(principal);
+    }
+
     /// Records a successful SASL authentication.
-    pub fn log_in(&self, login: &Login) {
+    pub fn log_in(&self, login: &Login, groups: &Groups) {
         self.by_token.set(login.by_token);
+        self.groups.replace(groups.clone());
         self.authenticate(login.principal.clone());
     }
 

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use tokio::sync::watch;
 
 use super::admin::{describe_cluster, describe_quorum, raft_voters};
+use super::audit::PendingRequest;
 use super::authorization::Authorization;
 use super::gateway::Gateway;
 use super::request_context::{
@@ -254,13 +255,17 @@ async fn serve_client(
         api_key::ADD_RAFT_VOTER => {
             let request: AddRaftVoterRequest = handler::decode(head)?;
             let cluster = may_alter();
+            let pending = PendingRequest::begin(&request, None, context);
             let response = raft_voters::add_voter(node, cluster.as_deref(), request).await;
+            pending.finish(&response);
             handler::respond(id, version, &response)
         }
         api_key::REMOVE_RAFT_VOTER => {
             let request: RemoveRaftVoterRequest = handler::decode(head)?;
             let cluster = may_alter();
+            let pending = PendingRequest::begin(&request, None, context);
             let response = raft_voters::remove_voter(node, cluster.as_deref(), request).await;
+            pending.finish(&response);
             handler::respond(id, version, &response)
         }
         _ => {

@@ -11,6 +11,7 @@
 mod admin;
 pub mod affinity;
 mod api_versions;
+mod audit;
 pub mod authorization;
 pub mod client_metrics;
 mod cluster_view;

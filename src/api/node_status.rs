@@ -7,13 +7,18 @@
 
 use std::rc::Rc;
 
+use serde_json::json;
+
+use crate::audit;
 use crate::errors::ApiError;
 use crate::gateway::Gateway;
 use crate::handler::REQUEST_TIMEOUT;
 use crate::request_context::{Operation, RequestContext, Resource, authorize};
+use crate::security::access::{explain_access, is_about_sender};
 use milena_metadata::controller;
 use milena_net::{LocalBoxFuture, Reply};
 use milena_quorum::node_request::{Refused, respond};
+use milena_telemetry::audit::PendingEvent;
 use milena_wire::model::ErrorCode;
 use milena_wire::model::health::StatusRequest;
 use milena_wire::protocol::RequestHead;
@@ -27,19 +32,38 @@ pub(crate) fn serve(
     head: RequestHead,
 ) -> LocalBoxFuture<'static, Reply> {
     let id = head.correlation_id;
+    let mut pending = None;
     let response = admit(context, &head.body).and_then(|request| {
-        if let StatusRequest::PlanElections(topic) = request {
-            return Ok(plan_elections(Rc::clone(gateway), topic));
+        match request {
+            StatusRequest::PlanElections(topic) => {
+                return Ok(plan_elections(Rc::clone(gateway), topic));
+            }
+            StatusRequest::ExplainAccess(question) => {
+                let answer = json!(explain_access(context, question)?).to_string();
+                return Ok(Box::pin(std::future::ready(Ok(answer.into_bytes()))));
+            }
+            StatusRequest::RemoveStray(_) | StatusRequest::StartScrub(_) => {
+                pending = Some(audit::begin(context, json!(request)));
+            }
+            StatusRequest::Staleness
+            | StatusRequest::Health
+            | StatusRequest::Versions
+            | StatusRequest::ListStrays
+            | StatusRequest::ScrubStatus => {}
         }
         let source = gateway.reports.as_ref();
         let unsupported = || refused(ErrorCode::UnsupportedVersion, "the broker has no status");
         Ok(source.ok_or_else(unsupported)?.status(request))
     });
     Box::pin(async move {
-        match response {
-            Ok(response) => respond(id, response.await),
-            Err(refused) => respond(id, Err(refused)),
+        let result = async { response?.await }.await;
+        if let Some(PendingEvent { event, .. }) = &mut pending {
+            match &result {
+                Ok(_) => event.conclude(ErrorCode::None, None),
+                Err(refused) => event.conclude(refused.code, Some(&refused.reason)),
+            }
         }
+        respond(id, result)
     })
 }
 
@@ -72,7 +96,11 @@ fn admit(context: &RequestContext, body: &[u8]) -> Result<StatusRequest, Refused
     let (operation, reason) = match request {
         // It qualifies the metadata, which every client may read.
         StatusRequest::Staleness => return Ok(request),
+        StatusRequest::ExplainAccess(ref question) if is_about_sender(question) => {
+            return Ok(request);
+        }
         StatusRequest::Health
+        | StatusRequest::ExplainAccess(_)
         | StatusRequest::Versions
         | StatusRequest::ListStrays
         | StatusRequest::ScrubStatus

@@ -13,14 +13,11 @@ use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot};
 
 use milena_metadata::topic_settings::SubjectStrategy;
-use milena_security::Principal;
+use milena_security::identity::Identity;
 use milena_wire::record::schema_id::{Part, SchemaId};
 
 const QUEUED_CALLS_MAX: usize = 256;
 const CONFIRMED_MAX: usize = 4_096;
-
-/// A principal and its host.
-pub type Identity = (Principal, Arc<str>);
 
 /// A schema id in the records of a topic that validates them.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]

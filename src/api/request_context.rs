@@ -4,11 +4,13 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
+use super::audit;
 use super::authorization::{Authorization, DenialLogging};
 use super::quotas::Quotas;
 use crate::connection::Connection;
 use milena_coordination::topic_access::{TopicAccess, TopicAuthorizer};
 use milena_security::acl::CLUSTER_NAME;
+use milena_security::identity::{Groups, Identity};
 pub use milena_security::{AclOperation as Operation, Principal};
 use milena_security::{Action, ResourceType};
 use milena_wire::protocol::messages::StrBytes;
@@ -90,7 +92,13 @@ pub const OPERATIONS_OMITTED: i32 = i32::MIN;
 
 /// Whether the client may perform `operation` on `resource`. A denial is logged.
 pub fn authorize(context: &RequestContext, operation: Operation, resource: Resource<'_>) -> bool {
-    check(context, operation, resource, DenialLogging::Logged)
+    let allowed = check(context, operation, resource, DenialLogging::Logged);
+    match resource {
+        _ if !allowed => audit::denial(context, operation, resource.named()),
+        Resource::Topic(topic) => audit::access(context, operation, topic),
+        _ => {}
+    }
+    allowed
 }
 
 /// Like [`authorize`], but a denial is not logged. Used for filtering and for alternative
@@ -120,7 +128,9 @@ fn check(
         resource,
         name,
     };
-    let allows = |action: &Action<'_>| authorization.allows(action, context.request, logging);
+    let allows = |action: &Action<'_>, groups: &Groups| {
+        authorization.allows(action, groups, context.request, logging)
+    };
     context.connection.is_allowed(&action, allows)
 }
 
@@ -130,17 +140,17 @@ pub(super) fn may_use_own_tokens(context: &RequestContext) -> bool {
     let Some(node) = context.connection.impersonator() else {
         return true;
     };
-    let action = Action {
-        principal: &node.principal,
-        host: &node.host,
-        operation: Operation::CreateTokens,
-        resource: ResourceType::User,
-        name: &context.connection.principal().to_string(),
-    };
-    context
-        .authorization
-        .as_ref()
-        .is_some_and(|it| it.allows(&action, context.request, DenialLogging::Logged))
+    let user = context.connection.principal().to_string();
+    let action = node.action(Operation::CreateTokens, ResourceType::User, &user);
+    let authorization = context.authorization.as_ref();
+    authorization.is_some_and(|it| {
+        it.allows(
+            &action,
+            &node.groups,
+            context.request,
+            DenialLogging::Logged,
+        )
+    })
 }
 
 /// Whether the client may perform `operation` on at least one resource of this type.
@@ -159,8 +169,14 @@ pub fn authorize_for_any(
         resource,
         name: "",
     };
-    let allows = |action: &Action<'_>| authorization.allows_for_any(action, context.request);
-    context.connection.is_allowed(&action, allows)
+    let allows = |action: &Action<'_>, groups: &Groups| {
+        authorization.allows_for_any(action, groups, context.request)
+    };
+    let allowed = context.connection.is_allowed(&action, allows);
+    if !allowed {
+        audit::denial(context, operation, (resource, "*"));
+    }
+    allowed
 }
 
 /// The Describe permissions of this connection, for a group to check after the request has ended.
@@ -168,12 +184,8 @@ pub fn authorize_for_any(
 pub(super) fn topic_access(context: &RequestContext) -> Option<TopicAccess> {
     let authorization = Arc::clone(context.authorization.as_ref()?);
     let connection = &context.connection;
-    let own = (
-        connection.principal().clone(),
-        Arc::clone(&connection.client_host),
-    );
-    let node = connection.impersonator();
-    let node = node.map(|node| (node.principal.clone(), Arc::clone(&node.host)));
+    let own = connection.identity();
+    let node = connection.impersonator().cloned();
     Some(TopicAccess(Arc::new(DescribePermissions {
         authorization,
         identities: std::iter::once(own).chain(node).collect(),
@@ -183,28 +195,24 @@ pub(super) fn topic_access(context: &RequestContext) -> Option<TopicAccess> {
 #[derive(Debug)]
 struct DescribePermissions {
     authorization: Arc<Authorization>,
-    /// The principals, with their hosts, that must all be authorized.
-    identities: Vec<(Principal, Arc<str>)>,
+    /// All of them must be authorized.
+    identities: Vec<Identity>,
 }
 
 impl TopicAuthorizer for DescribePermissions {
     fn may_describe(&self, topic: &str) -> bool {
-        self.identities.iter().all(|(principal, host)| {
-            let action = Action {
-                principal,
-                host,
-                operation: Operation::Describe,
-                resource: ResourceType::Topic,
-                name: topic,
-            };
+        self.identities.iter().all(|it| {
+            let action = it.action(Operation::Describe, ResourceType::Topic, topic);
             let request = "ConsumerGroupHeartbeat";
             self.authorization
-                .allows(&action, request, DenialLogging::Silent)
+                .allows(&action, &it.groups, request, DenialLogging::Silent)
         })
     }
 
+    /// A new token can change the groups while the ACLs stay the same.
     fn version(&self) -> Option<u64> {
-        self.authorization.version()
+        let groups = self.identities.iter().map(|it| it.groups.fingerprint());
+        Some(groups.fold(self.authorization.version()?, u64::wrapping_add))
     }
 }
 

@@ -16,11 +16,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-pub use self::session::{Authenticator, MovedLogin, SaslLogin};
+pub use self::session::{Authenticator, MovedLogin};
 use self::session::{FrameAction, Session};
 pub use self::token_keys::TokenKeys;
 pub use self::users::ControllerUsers;
 pub use self::users::{ClusterUsers, NoUsers};
+use crate::connection::Connection;
 use milena_net::{LocalBoxFuture, Peer, Reply, RequestMemory, Service};
 use milena_telemetry::request_metrics::RequestTimes;
 
@@ -32,14 +33,14 @@ pub struct Authenticated<S> {
 }
 
 impl<S: Service> Authenticated<S> {
-    /// Wraps `inner`. Without an authenticator, all requests pass through. `entered` is called
-    /// after each successful authentication.
+    /// Wraps `inner`. Without an authenticator, all requests pass through. Each
+    /// authentication sets the principal of `connection`.
     pub fn new(
         inner: S,
         authenticator: Option<Rc<Authenticator>>,
-        entered: impl Fn(&SaslLogin) + 'static,
+        connection: Rc<Connection>,
     ) -> Authenticated<S> {
-        let session = authenticator.map(|login| Session::new(login, Box::new(entered)));
+        let session = authenticator.map(|login| Session::new(login, connection));
         Authenticated { inner, session }
     }
 

@@ -4,7 +4,6 @@
 //! The registry authorizes them. Its errors travel as the message of POLICY_VIOLATION.
 
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Duration;
 
 use crate::gateway::Gateway;
@@ -25,13 +24,8 @@ pub(crate) fn serve(
 ) -> LocalBoxFuture<'static, Reply> {
     let registry = gateway.registry.clone();
     let connection = &context.connection;
-    let caller = (
-        connection.principal().clone(),
-        Arc::clone(&connection.client_host),
-    );
-    let impersonator = connection
-        .impersonator()
-        .map(|it| (it.principal.clone(), Arc::clone(&it.host)));
+    let caller = connection.identity();
+    let impersonator = connection.impersonator().cloned();
     let refused = |code, reason: &str| Refused {
         code,
         reason: reason.to_owned(),

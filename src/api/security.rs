@@ -4,6 +4,7 @@
 //! Enforcement applies to all requests and is therefore outside this module: see `sasl`,
 //! `authorization` and `throttling`.
 
+pub(crate) mod access;
 pub(crate) mod acls;
 pub(crate) mod client_quotas;
 pub(crate) mod delegation_tokens;

@@ -1,6 +1,7 @@
 //! The list of served requests, with their versions and handlers.
 //!
-//! To add a request, write a handler and add a row here. `table` builds the dispatch table from the
+//! To add a request, write a handler, add a row here, and classify it in `audit`.
+//! `table` builds the dispatch table from the
 //! list, and tests that must cover every request use it too. This file imports nothing, so that the
 //! fuzz target can include it without building a broker.
 

@@ -1,6 +1,7 @@
 //! The dispatch table, built from [`served_requests!`](crate::served_requests). ApiVersions is
 //! generated from it, so the advertised and the served requests always match.
 
+use super::audit::PendingRequest;
 use super::gateway::ServedTimes;
 use super::handler;
 pub use super::handler::{Row, Serve};
@@ -73,7 +74,9 @@ macro_rules! serve {
                     Ok(request) => request,
                     Err(refused) => return refused,
                 };
+                let pending = PendingRequest::begin(&request, Some(&gateway), &context);
                 let response = $handler(&gateway, request, version, &context).await;
+                pending.finish(&response);
                 let throttle_ms = context.throttle_time_ms(gateway.data.clock);
                 let response = with_throttle_time!($request, response, throttle_ms);
                 handler::respond(correlation_id, version, &response)

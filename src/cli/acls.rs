@@ -9,6 +9,7 @@ use serde_json::json;
 
 use super::session::{self, Done, Failure, Session, SessionArguments};
 use milena_security::acl::{CLUSTER_NAME, WILDCARD};
+use milena_security::acl_host;
 use milena_security::{
     Acl, AclFilter, AclOperation, AclPattern, NameFilter, Permission, Principal, ResourceType,
 };
@@ -32,16 +33,16 @@ pub(super) struct AclsArguments {
     /// or All (repeatable)
     #[arg(long, value_name = "OPERATION", value_parser = operation)]
     operation: Vec<AclOperation>,
-    /// Principal to allow, such as User:alice, or User:* for all users (repeatable)
+    /// Principal to allow, such as User:alice, Group:ops, or User:* for all users (repeatable)
     #[arg(long, value_name = "PRINCIPAL")]
     allow_principal: Vec<Principal>,
     /// Principal to deny; a denial overrides any permission (repeatable)
     #[arg(long, value_name = "PRINCIPAL")]
     deny_principal: Vec<Principal>,
-    /// IP address from which the allowed principals may connect [default: any]
+    /// IP address or CIDR range from which the allowed principals may connect [default: any]
     #[arg(long, value_name = "ADDRESS", requires = "allow_principal", value_parser = address)]
     allow_host: Vec<String>,
-    /// IP address from which the denied principals are denied [default: any]
+    /// IP address or CIDR range from which the denied principals are denied [default: any]
     #[arg(long, value_name = "ADDRESS", requires = "deny_principal", value_parser = address)]
     deny_host: Vec<String>,
     /// Use the operations that a producer needs on the given topics and transactional IDs
@@ -109,7 +110,7 @@ enum PatternType {
 }
 
 /// Parses an operation in any of Kafka's spellings, such as `ClusterAction` or `CLUSTER_ACTION`.
-fn operation(text: &str) -> Result<AclOperation, String> {
+pub(super) fn operation(text: &str) -> Result<AclOperation, String> {
     let normalized = |text: &str| text.replace(['_', '-'], "").to_ascii_lowercase();
     let found = AclOperation::ALL
         .into_iter()
@@ -183,14 +184,16 @@ impl ResourceArguments {
     }
 }
 
-/// Parses an ACL host. Connections are matched by IP address only, so a host name or a subnet would
-/// never match.
+/// Parses an ACL host. Connections are matched by IP address only, so a host name would never match.
 fn address(text: &str) -> Result<String, String> {
     let text = text.trim();
-    if text == WILDCARD || text.parse::<IpAddr>().is_ok() {
+    if acl_host::is_range(text) {
+        acl_host::parse_range(text).map_err(|error| error.to_string())?;
+        Ok(text.to_owned())
+    } else if text == WILDCARD || text.parse::<IpAddr>().is_ok() {
         Ok(text.to_owned())
     } else {
-        Err("expected an IP address such as 10.0.0.9, or * for any host".to_owned())
+        Err("expected an IP address such as 10.0.0.9, a range such as 10.0.0.0/8, or * for any host".to_owned())
     }
 }
 

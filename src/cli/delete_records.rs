@@ -10,7 +10,9 @@ use serde_json::{Value, json};
 
 use super::partition_files;
 use super::session::{self, Done, Failure, Session, SessionArguments};
+use milena_client::ClientError;
 use milena_wire::CollectTree as _;
+use milena_wire::model::ErrorCode;
 use milena_wire::model::{Offset, TopicPartition};
 
 /// The arguments of `milena delete-records`.
@@ -115,6 +117,14 @@ async fn delete(session: &Session, before: BTreeMap<TopicPartition, Offset>) -> 
                 if !session.is_json() {
                     session.print(&format!("partition: {name}\tlow_watermark: {offset}\n"));
                 }
+            }
+            Err(ClientError::Refused {
+                code: code @ ErrorCode::PolicyViolation,
+                ..
+            }) => {
+                let message = "the topic has milena.deletion.protection=true, or its cleanup.policy is only compact";
+                let message = Some(message.to_owned());
+                session.failed(name, &ClientError::Refused { code, message });
             }
             Err(error) => session.failed(name, &error),
         }

@@ -53,6 +53,8 @@ pub(super) fn run(mut arguments: ServeArguments) -> ExitCode {
         Ok(levels) => levels,
         Err(message) => return fail(&message),
     };
+    // Only `milena.audit.events` turns the audit log off.
+    levels.set(milena_telemetry::audit::LOGGER, log::LevelFilter::Info);
     if arguments.with_parent {
         host::end_with_parent();
     }

@@ -1,4 +1,7 @@
-//! `milena why`: prints the recent history and current state of a group, partition or transaction.
+//! `milena why`: prints the recent history and current state of a group, partition or transaction,
+//! or the rules that decide on an operation.
+
+mod access;
 
 use std::fmt::Write as _;
 use std::process::ExitCode;
@@ -46,6 +49,8 @@ enum Subject {
         /// Transactional ID of the producer
         id: String,
     },
+    /// Explain which rule allows or denies an operation for a user.
+    Access(access::AccessArguments),
 }
 
 /// Parses `TOPIC-N` at the last dash, because topic names may contain dashes and digits.
@@ -66,6 +71,7 @@ pub(super) fn run(arguments: &WhyArguments) -> ExitCode {
             Subject::Group { name } => Explained::Group(name.clone()),
             Subject::Partition { partition } => partition.clone(),
             Subject::Transaction { id } => Explained::TransactionalId(id.clone()),
+            Subject::Access(arguments) => return access::explain(session, arguments).await,
         };
         // The explanation of a partition contains the problems of its replicas.
         if !matches!(explained, Explained::Partition(..)) {

@@ -7,6 +7,8 @@
 #![warn(missing_docs)]
 
 mod addresses;
+#[doc(hidden)]
+pub mod audit;
 mod authorizer;
 mod cluster;
 #[doc(hidden)]

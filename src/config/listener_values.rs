@@ -17,6 +17,7 @@ const KINDS: &[&str] = &[
     "ssl.",
     "sasl.",
     "connections.max.reauth.ms",
+    "milena.oauth.",
     "milena.ssl.crl.location",
 ];
 

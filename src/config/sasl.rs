@@ -16,11 +16,15 @@ use super::roles::Roles;
 use super::values::StaticValues;
 use milena_net::tls::TlsSettings;
 use milena_security::redaction::redact_url;
-use milena_security::sasl::{BearerRules, ClientLogin, Jaas, Mechanism, PlainUsers, Rules};
+use milena_security::sasl::{
+    BearerRules, ClaimRules, ClientLogin, Jaas, Mechanism, PlainUsers, Requirement, Rules,
+};
 use milena_settings::key;
+use milena_settings::properties::list_entries;
 
 const MECHANISMS: &str = "sasl.enabled.mechanisms";
 const JAAS: &str = "sasl.jaas.config";
+const HANDLER: &str = "sasl.server.callback.handler.class";
 const BROKERS: &str = "sasl.mechanism.inter.broker.protocol";
 const CONTROLLERS: &str = "sasl.mechanism.controller.protocol";
 
@@ -87,6 +91,7 @@ pub(super) fn sasl(
             let rules = rules(values, &listener.name, is_controller)?;
             if rules.find(Mechanism::OauthBearer.name()).is_some() {
                 let bearer = bearer(values, &listener.name)?;
+                claim_rules(values, &listener.name)?;
                 config.bearers.insert(listener.name.clone(), bearer);
             }
             config
@@ -245,6 +250,39 @@ pub(super) fn issuer_tls(
 /// Kafka's validator class that accepts unsigned tokens.
 const UNSECURED: &str = "OAuthBearerUnsecuredValidatorCallbackHandler";
 
+/// Reads the claims that a listener requires, and the one with the groups.
+pub(super) fn claim_rules(
+    values: &StaticValues,
+    listener: &str,
+) -> Result<ClaimRules, ConfigError> {
+    const REQUIRED: &str = "milena.oauth.required.claims";
+    let bearer = Mechanism::OauthBearer;
+    let text = |key: &str| setting(values, listener, bearer, key);
+    let mut entries =
+        Vec::from_iter(list_entries(&text(REQUIRED).unwrap_or_default()).map(str::to_owned));
+    if text(HANDLER).is_some_and(|it| it.ends_with(UNSECURED)) {
+        let jaas = jaas(values, listener, bearer)?.unwrap_or_default();
+        let claim = jaas
+            .option("unsecuredValidatorScopeClaimName")
+            .unwrap_or("scope");
+        let scopes = jaas
+            .option("unsecuredValidatorRequiredScope")
+            .unwrap_or_default();
+        entries.extend(scopes.split_whitespace().map(|it| format!("{claim}={it}")));
+    }
+    let parse = |entry: &String| {
+        Requirement::parse(entry).ok_or_else(|| {
+            ConfigError::combination(format!(
+                "{REQUIRED} of listener {listener} has {entry}, which is not CLAIM=VALUE; separate claims with commas, and alternative values with |"
+            ))
+        })
+    };
+    Ok(ClaimRules {
+        required: entries.iter().map(parse).collect::<Result<_, _>>()?,
+        groups: text("milena.oauth.groups.claim").map(|it| it.trim().to_owned()),
+    })
+}
+
 /// Reads a listener's OAUTHBEARER settings.
 fn bearer(
     values: &StaticValues,
@@ -256,7 +294,7 @@ fn bearer(
     let number = |key: &str| number(key).unwrap_or_default();
     let audiences = text("sasl.oauthbearer.expected.audience").unwrap_or_default();
     let audiences = audiences.split(',').map(str::trim);
-    let handler = text("sasl.server.callback.handler.class").unwrap_or_default();
+    let handler = text(HANDLER).unwrap_or_default();
     let rules = BearerRules {
         issuer: text("sasl.oauthbearer.expected.issuer"),
         audiences: audiences

@@ -267,6 +267,7 @@ impl ServerConfig {
             jaas_file::apply(file, &mut values, &listeners, &mut notices)?;
         }
         let sasl = sasl(&values, &listeners)?;
+        super::audit::validate(&values)?;
         let authorizer = authorizer(&values, &listeners, &mut notices)?;
         if purpose == Purpose::Server {
             derive_http_ports(&mut values, &listeners);

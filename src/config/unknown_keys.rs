@@ -18,7 +18,12 @@ pub(super) fn explain(name: &str, may_show: bool, table: &ConfigTable) -> String
     }
     if name.starts_with("listener.name.") {
         return format!(
-            "{shown} is ignored: only ssl.*, sasl.*, connections.max.reauth.ms, max.connections and max.connection.creation.rate can be set for one listener; set others without the prefix"
+            "{shown} is ignored: only ssl.*, sasl.*, milena.oauth.*, connections.max.reauth.ms, max.connections and max.connection.creation.rate can be set for one listener; set others without the prefix"
+        );
+    }
+    if milena_metadata::access_rules::group_of_key(name).is_some() {
+        return format!(
+            "{shown} is ignored: set the members of a group with `milena configs --alter --broker-defaults`"
         );
     }
     if let Some(place) = belongs_elsewhere(name) {

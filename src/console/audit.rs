@@ -1,15 +1,18 @@
-//! The audit log (`milena::console::audit`): logins, changes and exports, with the user and the
-//! address.
+//! Records the console's logins, changes and exports in the node's audit log.
 //!
-//! Invariants: a line contains no password and no part of a record, and a value cannot pass for
-//! another field or line.
+//! Invariant: an event contains no password and no part of a record.
 
 use std::fmt::Display;
-use std::net::IpAddr;
 
+use serde_json::Value;
+
+use crate::State;
 use crate::context::Context;
+use crate::error::PageError;
 use milena_security::Principal;
-use milena_wire::model::shown;
+use milena_telemetry::audit::{Event, EventType, Outcome};
+
+const LISTENER: &str = "console";
 
 /// The parameters that identify a change. Handlers add more with [`Context::audit`].
 const LOGGED: &[&str] = &[
@@ -38,32 +41,75 @@ const LOGGED: &[&str] = &[
     "limit",
     "mechanism",
 ];
-const VALUE_CHARS_MAX: usize = 4_000;
 
-pub(crate) fn session(principal: &Principal, event: impl Display) {
-    log::info!("console: {} {event}", quoted(&principal.to_string()));
+fn event(cx: &Context, kind: EventType, request: &str) -> Event {
+    Event {
+        kind,
+        principal: cx.caller.principal.to_string(),
+        address: cx.caller.address.to_string(),
+        listener: LISTENER.to_owned(),
+        request: request.to_owned(),
+        outcome: Outcome::Success,
+        ..Event::default()
+    }
 }
 
-/// The user name is omitted, because users sometimes type their password there.
-pub(crate) fn failed_login(address: IpAddr, reason: impl Display) {
-    log::info!("console: failed login from {address}: {reason}");
+/// The user name of a failed login is omitted, because users sometimes type their password there.
+pub(crate) fn login(cx: &Context, result: Result<&Principal, &PageError>) {
+    cx.state.settings.audit.record(&Event {
+        principal: result.map(ToString::to_string).unwrap_or_default(),
+        outcome: result.map_or(Outcome::Failure, |_| Outcome::Success),
+        error: result.err().map(ToString::to_string).unwrap_or_default(),
+        ..event(cx, EventType::Login, "Login")
+    });
 }
 
-/// Logs a request when it is dropped. A disconnect cancels the request, but not a change that was
-/// already sent to a broker.
+pub(crate) fn logout(cx: &Context) {
+    cx.state
+        .settings
+        .audit
+        .record(&event(cx, EventType::Login, "Logout"));
+}
+
+/// Records that the console has ended a session.
+pub(crate) fn expiry(state: &State, principal: &Principal, reason: impl Display) {
+    state.settings.audit.record(&Event {
+        kind: EventType::Login,
+        principal: principal.to_string(),
+        listener: LISTENER.to_owned(),
+        request: "RenewSession".to_owned(),
+        outcome: Outcome::Failure,
+        error: reason.to_string(),
+        ..Event::default()
+    });
+}
+
+/// Records a request when it is dropped. A disconnect cancels the request, but not a change that
+/// was already sent to a broker.
 pub(crate) struct Entry<'a> {
     cx: &'a Context,
-    outcome: &'static str,
+    outcome: Outcome,
+    error: &'static str,
 }
 
 impl<'a> Entry<'a> {
     pub(crate) fn new(cx: &'a Context) -> Entry<'a> {
-        let outcome = "the browser disconnected, so the outcome is unknown";
-        Entry { cx, outcome }
+        Entry {
+            cx,
+            outcome: Outcome::Unknown,
+            error: "The browser has disconnected",
+        }
     }
 
-    pub(crate) fn finish(mut self, outcome: &'static str) {
-        self.outcome = outcome;
+    /// Only the title of an error is recorded, because its message may quote a record.
+    pub(crate) fn finish(mut self, error: Option<&PageError>) {
+        self.error = error.map_or("", PageError::title);
+        self.outcome = match error {
+            None => Outcome::Success,
+            Some(PageError::Denied(_)) => Outcome::Denied,
+            Some(PageError::UnknownOutcome(_) | PageError::Partial(_)) => Outcome::Unknown,
+            Some(_) => Outcome::Failure,
+        };
     }
 }
 
@@ -71,45 +117,15 @@ impl Drop for Entry<'_> {
     fn drop(&mut self) {
         let cx = self.cx;
         let added = cx.audited.borrow();
-        let is_replaced = |name: &str| added.iter().any(|(added, _)| *added == name);
-        let fields: String = LOGGED
-            .iter()
-            .filter(|name| cx.params.has(name) && !is_replaced(name))
-            .map(|name| (name, cx.params.get(name)))
-            .chain(added.iter().map(|(name, value)| (name, &**value)))
-            .map(|(name, value)| format!(" {name}={}", quoted(value)))
-            .collect();
-        let event = format!(
-            "at {} requested {}{fields}: {}",
-            cx.caller.address,
-            quoted(&cx.path),
-            self.outcome
-        );
-        session(&cx.caller.principal, event);
-    }
-}
-
-fn quoted(text: &str) -> String {
-    let escaped = text.replace('\\', r"\\").replace('"', "\\\"");
-    let escaped = shown(escaped).up_to(VALUE_CHARS_MAX).to_string();
-    let is_plain = |it: char| it.is_alphanumeric() || "._-:/@,*".contains(it);
-    if escaped.is_empty() || escaped.ends_with(':') || !escaped.chars().all(is_plain) {
-        format!("\"{escaped}\"")
-    } else {
-        escaped
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_value_cannot_pass_for_another_field_or_line() {
-        assert_eq!(quoted("User:zoë@shop"), "User:zoë@shop");
-        assert_eq!(
-            quoted("a\" topic=b: applied\n"),
-            r#""a\" topic=b: applied\n""#
-        );
+        let given = LOGGED.iter().filter(|name| cx.params.has(name));
+        let given = given.map(|name| (*name, cx.params.get(name)));
+        cx.state.settings.audit.record(&Event {
+            outcome: self.outcome,
+            error: self.error.to_owned(),
+            details: Value::from_iter(
+                given.chain(added.iter().map(|(name, value)| (*name, &**value))),
+            ),
+            ..event(cx, EventType::Change, &cx.path)
+        });
     }
 }

@@ -12,8 +12,10 @@ use crate::history::{Excerpt, Subject};
 use milena_client::lag::Lag;
 use milena_client::{Client, ClientError};
 use milena_security::acl::{AclOperation, ResourceType};
+use milena_security::identity::{Groups, Identity};
 use milena_security::principal::Principal;
 use milena_security::sasl::openid::Attempt;
+use milena_telemetry::audit::AuditLog;
 use milena_wire::model::health::ClusterHealth;
 use milena_wire::model::{BrokerId, Timestamp, TopicPartition};
 
@@ -145,6 +147,8 @@ pub struct Settings {
     pub base_path: String,
     /// The proxies whose `X-Forwarded-For` header is trusted.
     pub trusted_proxies: Vec<IpNet>,
+    /// The node's audit log.
+    pub audit: AuditLog,
 }
 
 /// The identity with which a request is served.
@@ -154,6 +158,19 @@ pub struct Caller {
     pub principal: Principal,
     /// The address of the browser.
     pub address: IpAddr,
+    /// The groups that the user's token names.
+    pub groups: Groups,
+}
+
+impl Caller {
+    /// Returns what ACLs match.
+    pub fn identity(&self) -> Identity {
+        Identity {
+            principal: self.principal.clone(),
+            groups: self.groups.clone(),
+            host: self.address.to_string().into(),
+        }
+    }
 }
 
 /// A successful login.
@@ -161,6 +178,8 @@ pub struct Caller {
 pub struct Login {
     /// The authenticated user.
     pub principal: Principal,
+    /// The groups that the user's token names.
+    pub groups: Groups,
     /// An opaque value from which [`Host::is_current`] detects a changed credential.
     pub credential: Vec<u8>,
     /// When to call [`IdentityProvider::renew`], if the login has a refresh token.

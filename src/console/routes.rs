@@ -45,11 +45,13 @@ pub(crate) async fn serve(
     }
     let is_post = request.method() == Method::POST;
     let form: &[u8] = if is_post { request.body() } else { &[] };
-    let (session, principal) = login::session(state, headers).unzip();
+    let (session, user) = login::session(state, headers).unzip();
+    let (principal, groups) = user.unzip();
     let cx = Context {
         state: Rc::clone(state),
         caller: Caller {
             principal: principal.unwrap_or_else(Principal::anonymous),
+            groups: groups.unwrap_or_default(),
             address: proxy::browser_address(peer, headers, &settings.trusted_proxies),
         },
         session,
@@ -146,9 +148,10 @@ async fn post(cx: &Context) -> Response<Body> {
     cx.state.note_use().await;
     let audit = audit::Entry::new(cx);
     if !cx.is_writable() {
-        audit.finish("the console is read-only");
         let message = "This console is read-only (milena.console=read-only).";
-        return layout::render_error(cx, &PageError::Denied(message.to_owned()));
+        let error = PageError::Denied(message.to_owned());
+        audit.finish(Some(&error));
+        return layout::render_error(cx, &error);
     }
     let result = timeout(TIMEOUT, Box::pin(change(cx))).await;
     let timed_out = |_| {
@@ -157,7 +160,7 @@ async fn post(cx: &Context) -> Response<Body> {
         ))
     };
     let result = result.unwrap_or_else(timed_out);
-    audit.finish(result.as_ref().map_or_else(PageError::title, |_| "applied"));
+    audit.finish(result.as_ref().err());
     match result {
         Ok(location) => response::redirect(&location),
         Err(error) => match timeout(TIMEOUT / 4, Box::pin(page(cx))).await {

@@ -91,6 +91,7 @@ mod tests {
 
     fn login(user: &str) -> Login {
         Login {
+            groups: Default::default(),
             principal: Principal::user(user),
             credential: Vec::new(),
             renew_at: Some(Timestamp(10)),

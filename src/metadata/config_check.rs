@@ -8,6 +8,8 @@
 use super::config_layers::{ConfigLayers, ConfigTables};
 use super::effective_config::entries;
 use super::image::ConfigValues;
+use crate::topic_policy::{NAME_PATTERN, TopicPolicy};
+use milena_patterns::topic_pattern::TopicPattern;
 use milena_security::redaction::{KEY_INSTEAD_OF_PATH, is_key_material};
 use milena_settings::config_key::{
     Allowed, ConfigKey, ConfigTable, ConfigType, InvalidConfigValue,
@@ -72,6 +74,9 @@ pub fn check_value(key: &ConfigKey, text: &str) -> Result<(), InvalidConfigValue
     if key.name == SHARE_OFFSET_RESET && text.parse::<ShareOffsetReset>().is_err() {
         let reason = "Value must be earliest, latest or by_duration: and an ISO 8601 duration";
         return Err(invalid(text, reason));
+    }
+    if key.name == NAME_PATTERN {
+        TopicPattern::new(text).map_err(|error| invalid(text, &error.to_string()))?;
     }
     if key.config_type == ConfigType::List {
         return check_list(key, text).map_err(|(entry, reason)| invalid(&entry, &reason));
@@ -254,6 +259,8 @@ pub fn check_broker(
         layers.broker_value(key).value?.trim().parse::<i64>().ok()
     };
     check_log_defaults(|name| number(after, &name))?;
+    let layers = after.clone();
+    TopicPolicy { tables, layers }.validate()?;
     let threads = "log.cleaner.threads";
     let (Some(old), Some(new)) = (number(before, threads), number(after, threads)) else {
         return Ok(());

@@ -66,6 +66,7 @@ use unclean_recovery::RecoveryState;
 use super::config_layers::{ConfigLayers, ConfigTables};
 use super::image::Image;
 use super::records::{FencingReason, MetadataRecord};
+use crate::topic_policy::TopicPolicy;
 use milena_wire::model::BrokerId;
 
 /// How many partitions one request may create (Kafka's `MAX_PARTITIONS_PER_BATCH`).
@@ -368,6 +369,13 @@ impl Planner<'_, '_> {
             self.config().node,
             topic,
         )
+    }
+
+    fn topic_policy(&self) -> TopicPolicy<'_> {
+        TopicPolicy {
+            tables: &self.config().tables,
+            layers: self.topic_layers(""),
+        }
     }
 
     /// Adds a record to the plan and applies it to the planned image.

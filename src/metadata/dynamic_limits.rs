@@ -48,7 +48,9 @@ pub fn parse_overrides(text: &str) -> Result<Vec<(IpAddr, u32)>, InvalidConfigVa
 
 /// Whether a key with a listener prefix is a SASL setting that is only read at startup.
 pub(super) fn is_fixed_for_listener(tables: &ConfigTables, name: &str) -> bool {
-    let is_login = name.contains(".sasl.") || name.ends_with(".connections.max.reauth.ms");
+    let is_login = name.contains(".sasl.")
+        || name.contains(".milena.oauth.")
+        || name.ends_with(".connections.max.reauth.ms");
     let key = tables.listener_key(name);
     is_login && key.is_none_or(|key| key.update_mode != UpdateMode::PerListener)
 }

@@ -588,6 +588,11 @@ impl Image {
     }
 
     fn replay_config(&mut self, resource: &ConfigResource, key: &str, value: Option<&str>) {
+        if let Some(group) = crate::access_rules::group_of_key(key)
+            && (resource.kind, &*resource.name) == (ResourceKind::Broker, "")
+        {
+            self.security.members.set(group, value);
+        }
         let Some(value) = value else {
             return self.remove_config(resource, key);
         };

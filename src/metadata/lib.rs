@@ -4,6 +4,7 @@
 //! and `quorum::metadata` replays them into an [`Image`] that it publishes to all readers.
 //! Invariant: this crate uses no actors, files or clocks.
 
+pub mod access_rules;
 pub mod balance;
 pub mod client_metrics;
 pub mod config_check;
@@ -30,6 +31,7 @@ pub mod schema_ids;
 pub mod security_image;
 pub mod special_replicas;
 pub mod topic_defaults;
+pub mod topic_policy;
 pub mod topic_settings;
 pub mod waiting_moves;
 

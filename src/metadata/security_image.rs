@@ -8,6 +8,7 @@ use std::sync::Arc;
 use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 
 use super::records::MetadataRecord;
+use crate::access_rules::Members;
 use milena_security::{
     Acl, AclIndex, DelegationToken, QuotaEntity, QuotaKey, QuotaName, QuotaShare, QuotaValue,
     ScramCredential, ScramMechanism,
@@ -22,6 +23,8 @@ pub struct SecurityImage {
     pub acls: RedBlackTreeSetSync<Acl>,
     /// The same ACLs, indexed for authorization.
     pub acl_index: AclIndex,
+    /// The groups that the cluster-wide configuration defines.
+    pub members: Members,
     /// SCRAM credentials by user and mechanism.
     pub scram: RedBlackTreeMapSync<(String, ScramMechanism), Arc<ScramCredential>>,
     /// The quotas, by entity.

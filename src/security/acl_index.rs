@@ -6,9 +6,12 @@
 //! depend only on the current set of ACLs, not on the order of insertions and removals.
 
 use core::net::IpAddr;
+use std::cell::OnceCell;
 use std::sync::Arc;
 
 use super::acl::{Acl, AclOperation, AclPattern, Action, Permission, ResourceType, WILDCARD};
+use super::acl_host::HostMatcher;
+use super::identity::{GROUP, Groups, Memberships, hash};
 use super::principal::{Principal, USER};
 
 /// The result of evaluating an action against the ACLs.
@@ -67,9 +70,12 @@ impl Drop for Children {
     }
 }
 
-/// The principals in the ACLs of one pattern, sorted by the hash of their names.
+/// The principals in the ACLs of one pattern, each list sorted by the hash of their names.
 #[derive(Debug, Clone, Default)]
-struct Grantees(Vec<Grantee>);
+struct Grantees {
+    groups: Vec<Grantee>,
+    others: Vec<Grantee>,
+}
 
 #[derive(Debug, Clone)]
 struct Grantee {
@@ -85,8 +91,7 @@ struct Grantee {
 struct Host {
     /// The host as written in the ACLs.
     text: Box<str>,
-    /// The canonical form, as connections report it. Java formats some addresses differently.
-    address: Box<str>,
+    matcher: HostMatcher,
     grants: Grants,
 }
 
@@ -102,21 +107,12 @@ struct Query<'a> {
     action: &'a Action<'a>,
     /// The hash of the principal's name.
     hash: u64,
+    memberships: Memberships<'a>,
+    /// The parsed host, once a range needs it.
+    address: OnceCell<Option<IpAddr>>,
 }
 
 const WILDCARD_HASH: u64 = hash(WILDCARD.as_bytes());
-
-/// FNV-1a. A collision costs one comparison, and only a principal that can create ACLs could
-/// provoke one.
-const fn hash(name: &[u8]) -> u64 {
-    let mut hash = 0xcbf2_9ce4_8422_2325_u64;
-    let mut at = 0;
-    while at < name.len() {
-        hash = (hash ^ name[at] as u64).wrapping_mul(0x0100_0000_01b3);
-        at += 1;
-    }
-    hash
-}
 
 const fn bit(operation: AclOperation) -> u16 {
     1 << operation as u16
@@ -167,38 +163,79 @@ impl Grants {
 }
 
 impl<'a> Query<'a> {
-    fn new(action: &'a Action<'a>) -> Query<'a> {
-        let hash = hash(action.principal.name.as_bytes());
-        Query { action, hash }
+    fn new(action: &'a Action<'a>, memberships: Memberships<'a>) -> Query<'a> {
+        Query {
+            action,
+            hash: hash(action.principal.name.as_bytes()),
+            memberships,
+            address: OnceCell::new(),
+        }
+    }
+
+    fn address(&self) -> Option<IpAddr> {
+        let parse = || Some(self.action.host.parse::<IpAddr>().ok()?.to_canonical());
+        *self.address.get_or_init(parse)
     }
 }
 
+fn find(grantees: &[Grantee], hash: u64, kind: &str, name: &str) -> Option<usize> {
+    let first = grantees.partition_point(|one| one.hash < hash);
+    grantees[first..]
+        .iter()
+        .take_while(|one| one.hash == hash)
+        .position(|one| *one.principal.name == *name && *one.principal.kind == *kind)
+        .map(|offset| first + offset)
+}
+
 impl Grantees {
-    /// Returns the grants for the query's principal and host, including wildcard ones.
+    fn is_empty(&self) -> bool {
+        self.groups.is_empty() && self.others.is_empty()
+    }
+
+    /// Returns the grants for the query's principal, groups and host, including wildcard ones.
     fn grants(&self, query: &Query<'_>) -> Grants {
         let Principal { kind, name } = query.action.principal;
         let mut grants = Grants::default();
-        if self.0.is_empty() {
+        if self.is_empty() {
             return grants;
         }
-        for (hash, kind, name) in [
-            (query.hash, &**kind, &**name),
-            (WILDCARD_HASH, USER, WILDCARD),
-        ] {
-            if let Some(at) = self.find(hash, kind, name) {
-                grants.add(self.0[at].grants(query.action.host));
+        let mut add = |list: &[Grantee], hash, kind: &str, name: &str| {
+            if let Some(at) = find(list, hash, kind, name) {
+                grants.add(list[at].grants(query));
             }
+        };
+        let own = if **kind == *GROUP {
+            &self.groups
+        } else {
+            &self.others
+        };
+        add(own, query.hash, kind, name);
+        add(&self.others, WILDCARD_HASH, USER, WILDCARD);
+        for groups in query.memberships.into_iter().filter(|it| !it.is_empty()) {
+            grants.add(self.grants_of_groups(groups, query));
         }
         grants
     }
 
-    fn find(&self, hash: u64, kind: &str, name: &str) -> Option<usize> {
-        let first = self.0.partition_point(|one| one.hash < hash);
-        self.0[first..]
-            .iter()
-            .take_while(|one| one.hash == hash)
-            .position(|one| *one.principal.name == *name && *one.principal.kind == *kind)
-            .map(|offset| first + offset)
+    /// Walks the shorter of the two lists, and searches the other.
+    fn grants_of_groups(&self, groups: &Groups, query: &Query<'_>) -> Grants {
+        let mut grants = Grants::default();
+        if self.groups.len() <= groups.hashed().len() {
+            for one in &self.groups {
+                let name = &*one.principal.name;
+                if name == WILDCARD || groups.contains_hashed(one.hash, name) {
+                    grants.add(one.grants(query));
+                }
+            }
+            return grants;
+        }
+        let names = groups.hashed().iter().map(|(hash, name)| (*hash, &**name));
+        for (hash, name) in names.chain([(WILDCARD_HASH, WILDCARD)]) {
+            if let Some(at) = find(&self.groups, hash, GROUP, name) {
+                grants.add(self.groups[at].grants(query));
+            }
+        }
+        grants
     }
 
     /// Adds or removes an ACL.
@@ -209,8 +246,13 @@ impl Grantees {
             .split_once(':')
             .unwrap_or(("", &acl.principal));
         let hash = hash(name.as_bytes());
-        let at = self.find(hash, kind, name).unwrap_or_else(|| {
-            let at = self.0.partition_point(|one| one.hash < hash);
+        let list = if kind == GROUP {
+            &mut self.groups
+        } else {
+            &mut self.others
+        };
+        let at = find(list, hash, kind, name).unwrap_or_else(|| {
+            let at = list.partition_point(|one| one.hash < hash);
             let principal = Principal {
                 kind: kind.into(),
                 name: name.into(),
@@ -221,21 +263,22 @@ impl Grantees {
                 anywhere: Grants::default(),
                 hosts: Vec::new(),
             };
-            self.0.insert(at, grantee);
+            list.insert(at, grantee);
             at
         });
-        let grantee = &mut self.0[at];
+        let grantee = &mut list[at];
         grantee.set(acl, is_present);
         if grantee.hosts.is_empty() && grantee.anywhere == Grants::default() {
-            self.0.remove(at);
+            list.remove(at);
         }
     }
 }
 
 impl Grantee {
-    fn grants(&self, host: &str) -> Grants {
+    fn grants(&self, query: &Query<'_>) -> Grants {
         let mut grants = self.anywhere;
-        for matching in self.hosts.iter().filter(|one| *one.address == *host) {
+        let matches = |one: &&Host| one.matcher.matches(query.action.host, || query.address());
+        for matching in self.hosts.iter().filter(matches) {
             grants.add(matching.grants);
         }
         grants
@@ -247,13 +290,9 @@ impl Grantee {
         }
         let known = self.hosts.iter().position(|host| *host.text == *acl.host);
         let at = known.unwrap_or_else(|| {
-            let address = acl
-                .host
-                .parse::<IpAddr>()
-                .map(|address| address.to_canonical().to_string());
             self.hosts.push(Host {
                 text: acl.host.as_str().into(),
-                address: address.unwrap_or_else(|_| acl.host.clone()).into(),
+                matcher: HostMatcher::new(&acl.host),
                 grants: Grants::default(),
             });
             self.hosts.len() - 1
@@ -274,7 +313,7 @@ impl Node {
     }
 
     fn has_acls(&self) -> bool {
-        !self.prefixed.0.is_empty() || !self.literal.0.is_empty()
+        !self.prefixed.is_empty() || !self.literal.is_empty()
     }
 
     /// Shortens the label to `length` bytes, and moves the rest of it and the node's contents into
@@ -386,11 +425,16 @@ impl AclIndex {
 
     /// Evaluates an action against the ACLs.
     pub fn judge(&self, action: &Action<'_>) -> AclAnswer {
-        let query = Query::new(action);
+        self.judge_member(action, [Groups::NONE; 2])
+    }
+
+    /// Like [`AclIndex::judge`], for a member of groups.
+    pub(crate) fn judge_member(&self, action: &Action<'_>, groups: Memberships<'_>) -> AclAnswer {
+        let query = Query::new(action, groups);
         let mut grants = Grants::default();
         let mut has_acls = false;
         let mut visit = |grantees: &Grantees| {
-            has_acls |= !grantees.0.is_empty();
+            has_acls |= !grantees.is_empty();
             grants.add(grantees.grants(&query));
         };
         let mut node = &*self.names[AclIndex::slot(action.resource)];
@@ -420,7 +464,16 @@ impl AclIndex {
     /// Whether the action is allowed on at least one possible resource of its type, ignoring the
     /// action's name (`Authorizer.authorizeByResourceType`). Linear in the number of ACLs.
     pub fn allows_somewhere(&self, action: &Action<'_>) -> bool {
-        let query = Query::new(action);
+        self.allows_member_somewhere(action, [Groups::NONE; 2])
+    }
+
+    /// Like [`AclIndex::allows_somewhere`], for a member of groups.
+    pub(crate) fn allows_member_somewhere(
+        &self,
+        action: &Action<'_>,
+        groups: Memberships<'_>,
+    ) -> bool {
+        let query = Query::new(action, groups);
         let mut open = vec![&*self.names[AclIndex::slot(action.resource)]];
         while let Some(node) = open.pop() {
             let prefixed = node.prefixed.grants(&query);

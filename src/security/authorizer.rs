@@ -4,8 +4,9 @@
 //! `api` calls an authorizer for every resource of every request. Invariant: the standard
 //! authorizer allows every action of a principal in `super.users`, regardless of ACLs.
 
-use super::acl::Action;
+use super::acl::{Acl, Action};
 use super::acl_index::{AclAnswer, AclIndex};
+use super::identity::{GROUP, Groups, Memberships};
 use super::principal::Principal;
 
 /// A custom authorizer, used instead of ACLs. It is called on the connection threads for each
@@ -42,10 +43,24 @@ pub struct StandardAuthorizer {
 impl StandardAuthorizer {
     /// Returns whether the action is allowed, and the rule that decided it.
     pub fn judge(&self, acls: &AclIndex, action: &Action<'_>) -> (bool, Rule) {
-        if self.super_users.contains(action.principal) {
+        self.judge_member(acls, action, [Groups::NONE; 2])
+    }
+
+    /// Like [`StandardAuthorizer::judge`], for a member of groups. A deny for any of them wins.
+    #[doc(hidden)]
+    pub fn judge_member(
+        &self,
+        acls: &AclIndex,
+        action: &Action<'_>,
+        groups: Memberships<'_>,
+    ) -> (bool, Rule) {
+        let is_member = |name: &str| groups.iter().any(|it| it.contains(name));
+        let matches =
+            |it: &Principal| it == action.principal || *it.kind == *GROUP && is_member(&it.name);
+        if self.super_users.iter().any(matches) {
             return (true, Rule::SuperUser);
         }
-        match acls.judge(action) {
+        match acls.judge_member(action, groups) {
             AclAnswer::Denied => (false, Rule::MatchingAcl),
             AclAnswer::Allowed => (true, Rule::MatchingAcl),
             AclAnswer::Neither => (false, Rule::Default),
@@ -56,18 +71,42 @@ impl StandardAuthorizer {
     /// Returns whether the action is allowed on at least one resource of its type, ignoring its
     /// name.
     pub fn judge_by_resource_type(&self, acls: &AclIndex, action: &Action<'_>) -> (bool, Rule) {
+        self.judge_member_by_resource_type(acls, action, [Groups::NONE; 2])
+    }
+
+    /// Like [`StandardAuthorizer::judge_by_resource_type`], for a member of groups.
+    #[doc(hidden)]
+    pub fn judge_member_by_resource_type(
+        &self,
+        acls: &AclIndex,
+        action: &Action<'_>,
+        groups: Memberships<'_>,
+    ) -> (bool, Rule) {
         // The empty name matches only wildcard ACLs.
-        let (allowed, rule) = self.judge(
-            acls,
-            &Action {
-                name: "",
-                ..*action
-            },
-        );
-        if allowed {
-            (true, rule)
-        } else {
-            (acls.allows_somewhere(action), Rule::MatchingAcl)
+        let unnamed = Action {
+            name: "",
+            ..*action
+        };
+        match self.judge_member(acls, &unnamed, groups) {
+            (true, rule) => (true, rule),
+            _ => (
+                acls.allows_member_somewhere(action, groups),
+                Rule::MatchingAcl,
+            ),
         }
     }
+}
+
+/// Whether one ACL allows or denies an action.
+#[doc(hidden)]
+pub fn applies(acl: &Acl, action: &Action<'_>, groups: Memberships<'_>) -> bool {
+    if acl.resource != action.resource || !acl.pattern.concerns(action.name) {
+        return false;
+    }
+    let mut alone = AclIndex::default();
+    alone.insert(acl);
+    matches!(
+        alone.judge_member(action, groups),
+        AclAnswer::Allowed | AclAnswer::Denied
+    )
 }

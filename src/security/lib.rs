@@ -8,6 +8,8 @@
 #![warn(missing_docs)]
 
 pub mod acl;
+#[doc(hidden)]
+pub mod acl_host;
 pub mod acl_index;
 pub mod authorizer;
 pub(crate) mod ber;
@@ -15,6 +17,8 @@ pub mod certificate;
 pub mod delegation_token;
 pub mod der;
 pub mod distinguished_name;
+#[doc(hidden)]
+pub mod identity;
 pub mod keystore;
 #[cfg(any(test, feature = "test-support"))]
 #[doc(hidden)]

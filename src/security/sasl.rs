@@ -6,6 +6,7 @@
 
 mod base64;
 mod bearer;
+mod claims;
 mod client;
 mod client_credentials;
 mod credential_spec;
@@ -26,6 +27,8 @@ use super::scram_credential::{ScramCredential, ScramMechanism};
 pub use base64::decode as decode_base64;
 pub use base64::encode as encode_base64;
 pub use bearer::{BearerRules, Denied};
+#[doc(hidden)]
+pub use claims::{ClaimRules, Requirement};
 pub use client::{ClientExchange, ClientLogin};
 #[doc(hidden)]
 pub use client_credentials::{AccessToken, ClientCredentials, token_error_code};

@@ -16,6 +16,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use milena_actors::groups::export::ShardOffsets;
+use milena_metadata::access_rules::group_of_key;
 use milena_metadata::controller::pending_factors;
 use milena_metadata::{ConfigTables, Image, ResourceKind, TopicImage, TopicSettings};
 use milena_security::{Acl, QuotaEntity, QuotaValue};
@@ -140,6 +141,7 @@ impl ClusterBackup {
         broker_defaults.retain(|name, _| {
             let key = tables.broker.get(name);
             key.is_some_and(|key| key.config_type != ConfigType::Password)
+                || group_of_key(name).is_some()
         });
         let of_kind = |kind| {
             let resources = image

@@ -52,6 +52,7 @@
 //! # }
 //! ```
 
+mod audit_log;
 #[doc(hidden)]
 pub mod bootstrap_users;
 mod broker_thread;
@@ -74,6 +75,7 @@ mod errors;
 mod fatal;
 mod fetchers;
 mod groups;
+mod guards;
 mod http_logins;
 mod http_server;
 mod jwks;
@@ -112,11 +114,11 @@ use actix::prelude::*;
 use arc_swap::ArcSwap;
 use tokio::sync::{mpsc, watch};
 
+use self::guards::Guards;
 use milena_actors::cleaner::StopCleaning;
 use milena_actors::partition::opener::PartitionOpener;
 use milena_actors::partition::settings::SettingsSource;
 use milena_actors::runtime::panic_watch::{OnPanic, PanicWatch};
-use milena_api::authorization::Authorization;
 use milena_api::client_metrics::ClientMetrics;
 use milena_api::throttling::ConnectionRateLimiter;
 use milena_config::ServerConfig;
@@ -255,8 +257,8 @@ impl Broker {
     ) -> Result<Started, StartError> {
         let image = Arc::new(ArcSwap::from_pointee(Image::default()));
         let (tls, bound, monitoring, sites) = open(&config, &environment, &world, &image)?;
-        let authorization = authorization(&config, &environment, &image);
-        let cluster = Cluster::enter(&config, &environment, &world, &authorization, &tls).await?;
+        let guards = Guards::start(&config, &environment, &world, &image)?;
+        let cluster = Cluster::enter(&config, &environment, &world, &guards, &tls).await?;
         let world = tls.to_brokers(&world).with_new_incarnation(&environment);
         let disks = Disks::take(&config, &environment, &world, Cluster::id_of(&cluster))?;
         let (fatal_tx, fatal) = fatal::channel(disks.watch_gone());
@@ -289,7 +291,7 @@ impl Broker {
         let running = Running {
             registration: startup::registration(&config, world.incarnation, &disks, &bound),
             image,
-            authorization,
+            guards,
             client_metrics: Arc::new(ClientMetrics::new(&config.tables(), world.clock)),
             shutdown: Shutdown::new(),
             quota: parts.quota,
@@ -379,19 +381,6 @@ fn open(
     Ok((tls, bound, monitoring, sites))
 }
 
-/// Returns the host program's authorizer, else the configured one, if any.
-fn authorization(
-    config: &ServerConfig,
-    environment: &Environment,
-    image: &Arc<ArcSwap<Image>>,
-) -> Option<Arc<Authorization>> {
-    let of_host = environment.authorizer.clone().map(Authorization::of_host);
-    let of_acls = |authorizer| Authorization::of_acls(authorizer, Arc::clone(image));
-    of_host
-        .or_else(|| config.authorizer.clone().map(of_acls))
-        .map(Arc::new)
-}
-
 /// Starts the metadata actor. On a broker, it publishes nothing until this incarnation is
 /// registered.
 fn start_metadata(
@@ -464,7 +453,7 @@ impl Running {
         let mut parts = self.acceptor_parts(config, environment, world.clock, settings.clone());
         parts.faults.clone_from(&world.faults);
         parts.token_keys = jwks::begin(
-            &config.sasl,
+            config,
             &config.listeners.open,
             environment,
             &world.outside,
@@ -562,7 +551,7 @@ impl Running {
         let in_process = InProcess {
             network: world.network,
             listener: config.listeners.inter_broker.clone(),
-            has_authorizer: self.authorization.is_some(),
+            has_authorizer: self.guards.authorization.is_some(),
             broker: config.node.id,
             image: Arc::clone(&self.image),
             shutdown: self.shutdown.clone(),

@@ -24,7 +24,7 @@ pub(crate) use commands::Command;
 pub use errors::{AddListenerError, ConnectError, Fatal, StopError};
 pub use fetched::{Fetched, Record};
 pub use handle::BrokerHandle;
-pub(crate) use in_process::{Identity, InProcess, InProcessConnection, in_process_host};
+pub(crate) use in_process::{InProcess, InProcessConnection, in_process_host};
 pub(crate) use listener_addresses::ListenerAddresses;
 pub(crate) use partition::PartitionContext;
 pub use partition::PartitionHandle;

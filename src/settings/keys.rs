@@ -8,6 +8,7 @@
 mod cleaner;
 mod engine;
 mod entry;
+mod governance;
 mod group;
 mod group_coordinator;
 mod listeners;
@@ -56,6 +57,8 @@ pub const BROKER_CHAPTERS: &[Chapter] = &[
     ("Authentication and authorization", security::KEYS),
     ("OAUTHBEARER", security_oauth::KEYS),
     ("TLS", security_tls::KEYS),
+    ("Audit log", governance::AUDIT),
+    ("Topic policy", governance::TOPIC_POLICY),
     ("Quotas", quotas::KEYS),
     ("Tiered storage", remote::KEYS),
     ("Object store", object_store::KEYS),

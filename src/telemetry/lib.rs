@@ -1,8 +1,10 @@
-//! Metrics, the table of problems, the binary's logger and runtime log levels.
+//! Metrics, the table of problems, the audit log, the binary's logger and runtime log levels.
 //!
 //! Metrics and levels are passed to components as values; only `cli` installs a logger. Nothing
 //! here affects how records or requests are handled.
 
+#[doc(hidden)]
+pub mod audit;
 pub mod cleaner_metrics;
 pub mod connection_metrics;
 pub mod exposition;

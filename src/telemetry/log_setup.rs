@@ -15,6 +15,7 @@ use chrono::{SecondsFormat, Utc};
 use env_logger::{Builder, Logger};
 use log::{LevelFilter, Log, Metadata, Record};
 
+use super::audit;
 use super::log_levels::{LogLevels, logger_name};
 use milena_wire::model::shown;
 
@@ -68,6 +69,10 @@ fn lines() -> Logger {
     Builder::new()
         .filter_level(LevelFilter::Trace)
         .format(|out, record| {
+            // These lines are JSON, with their own time and escapes.
+            if record.target() == audit::LOGGER {
+                return writeln!(out, "{}", record.args());
+            }
             let style = out.default_level_style(record.level());
             let now = Utc::now();
             writeln!(

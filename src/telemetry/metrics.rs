@@ -80,6 +80,8 @@ pub struct Metrics {
     /// The memory pools.
     #[doc(hidden)]
     pub memory: MemoryMetrics,
+    /// Events that the audit log had no room for.
+    pub(crate) audit_events_dropped: Counter,
     /// The problems that the node's components have raised.
     #[doc(hidden)]
     pub problems: Problems,
@@ -117,6 +119,7 @@ impl Default for Metrics {
             replication: ReplicationMetrics::default(),
             tier,
             memory: MemoryMetrics::default(),
+            audit_events_dropped: Counter::default(),
             problems,
         }
     }
@@ -162,6 +165,12 @@ impl Metrics {
         self.quotas.register(&mut registry);
         self.records.register(&mut registry);
         self.outcomes.register(&mut registry);
+        let help = "Events that the audit log had no room for";
+        registry.register(
+            "audit_events_dropped",
+            help,
+            self.audit_events_dropped.clone(),
+        );
         self.shares.register(&mut registry);
         self.share_state.register(&mut registry);
         self.register_broker(&mut registry);

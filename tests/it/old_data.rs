@@ -50,6 +50,8 @@ struct Expected {
     is_in_maintenance: bool,
     #[serde(default)]
     is_deletion_held: bool,
+    #[serde(default)]
+    groups_of_alice: Vec<String>,
     /// The responses of the schema registry, by path.
     #[serde(default)]
     registry: BTreeMap<String, serde_json::Value>,
@@ -442,6 +444,15 @@ async fn opens(fixture: &str) {
         assert_eq!(is_in_maintenance, seen.is_in_maintenance);
         let is_held = milena::metadata::deletion_hold::stored(&broker.image());
         assert_eq!(is_held == Some(true), seen.is_deletion_held);
+        let image = broker.image();
+        let groups = image
+            .security
+            .members
+            .groups_of(&milena::security::Principal::user("alice"));
+        assert_eq!(
+            *groups,
+            seen.groups_of_alice.iter().map(String::as_str).collect()
+        );
         broker.stop().await.expect("stop the broker");
     }
 }

@@ -14,6 +14,7 @@ use crate::errors::ApiError;
 use crate::gateway::Gateway;
 use crate::handler::{REQUEST_TIMEOUT, repeated};
 use crate::request_context::{self, RequestContext, authorize};
+use milena_metadata::access_rules::admit_keys;
 use milena_metadata::controller::{ConfigOperation, Operation, Reply, Request};
 use milena_metadata::{ConfigResource, ResourceKind};
 use milena_wire::model::{BrokerId, ErrorCode};
@@ -21,6 +22,9 @@ use milena_wire::protocol::messages::StrBytes;
 
 const ROOT_LOGGER: &str = "root";
 const DEAD_LETTER_TOPIC_KEY: &str = "errors.deadletterqueue.topic.name";
+
+/// The operation code that removes a key.
+pub(crate) const DELETE: i8 = 1;
 
 /// An unvalidated change to one key.
 #[derive(Debug)]
@@ -129,6 +133,8 @@ fn validate(
         ));
     }
     let operations = operations(&resource.configs)?;
+    let set = resource.configs.iter().filter(|it| it.operation != DELETE);
+    admit_keys(&gateway.image.load(), set.map(|it| &*it.name)).map_err(|it| ApiError::from(&it))?;
     match resource_type {
         ResourceType::Group => check_dead_letter_topic(&operations, context)?,
         ResourceType::BrokerLogger => {
@@ -314,6 +320,10 @@ fn logger_change<'a>(
     known: &HashSet<String>,
 ) -> Result<(&'a str, Option<Level>), ApiError> {
     let logger = pending.key.as_str();
+    if logger == milena_telemetry::audit::LOGGER {
+        let message = "The audit log has no level. Select its events with milena.audit.events.";
+        return Err(ApiError::new(ErrorCode::InvalidConfig, message));
+    }
     let exists = || {
         if known.contains(logger) {
             return Ok(());

@@ -9,7 +9,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::{BufMut, BytesMut};
+use serde_json::json;
 
+use crate::audit;
 use crate::errors::ApiError;
 use crate::gateway::Gateway;
 use crate::handler::{REQUEST_TIMEOUT, Row};
@@ -85,7 +87,11 @@ async fn handle(
     }
     let mut response = OperationResponse::default();
     if !is_describe {
-        response.plan = submit(gateway, operation).await?;
+        let mut pending = audit::begin(context, json!(operation));
+        let result = submit(gateway, operation).await;
+        let error = result.as_ref().err().unwrap_or(&ApiError::NONE).clone();
+        pending.event.conclude(error.code, error.message.as_deref());
+        response.plan = result?;
     }
     let (sizes, slow) = tokio::join!(sizes(gateway), slow_copies(gateway));
     let sizes = sizes.unwrap_or_default();

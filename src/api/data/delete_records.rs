@@ -8,6 +8,7 @@ use crate::gateway::Gateway;
 use crate::request_context::{Operation, RequestContext};
 use milena_actors::partition::messages::DeleteRecords;
 use milena_metadata::internal_topics::is_owned_by_registry;
+use milena_metadata::topic_policy::is_protected;
 use milena_metadata::{Image, TopicImage};
 use milena_wire::message;
 use milena_wire::model::{ErrorCode, Offset};
@@ -41,7 +42,10 @@ pub(crate) async fn handle(
             Ok(topic) if topic.is_internal() || is_owned_by_registry(&image, &topic.name) => {
                 Err(ErrorCode::InvalidTopicException)
             }
-            Ok(topic) if is_only_compacted(gateway, &image, topic) => {
+            Ok(topic)
+                if is_only_compacted(gateway, &image, topic)
+                    || is_protected(&image, &topic.name) =>
+            {
                 Err(ErrorCode::PolicyViolation)
             }
             found => found,

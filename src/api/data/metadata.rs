@@ -4,6 +4,7 @@
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
+use crate::audit;
 use crate::cluster_view::ClusterView;
 use crate::departed_brokers::is_librdkafka;
 use crate::gateway::Gateway;
@@ -15,6 +16,7 @@ use crate::request_context::{
 use milena_actors::partition::leader_lease::LeaderLease;
 use milena_metadata::controller::{NewTopic, Reply, Request};
 use milena_metadata::topic_defaults::TopicDefaults;
+use milena_metadata::topic_policy;
 use milena_metadata::{Image, TopicImage};
 use milena_net::in_turns;
 use milena_wire::message;
@@ -203,8 +205,8 @@ fn hidden(topics: &[WantedTopic], context: &RequestContext) -> Refused {
         .collect()
 }
 
-/// Auto-creates the missing topics. Adds invalid names and authorization failures to `refused`. Any
-/// other failure appears as UNKNOWN_TOPIC_OR_PARTITION, which clients retry.
+/// Auto-creates the missing topics. Adds invalid names, authorization failures and violations of the
+/// topic policy to `refused`. Any other failure appears as UNKNOWN_TOPIC_OR_PARTITION, which clients retry.
 async fn create_missing(
     gateway: &Gateway,
     topics: &[WantedTopic],
@@ -235,10 +237,14 @@ async fn create_missing(
             .collect(),
         validate_only: false,
     };
-    let Ok(Reply::CreateTopics(results)) = gateway.controller.send(request, CREATION_TIMEOUT).await
-    else {
-        return;
+    let results = match gateway.controller.send(request, CREATION_TIMEOUT).await {
+        Ok(Reply::CreateTopics(results)) => results,
+        _ => Vec::new(),
     };
+    for (index, name) in missing.iter().enumerate() {
+        let result = results.get(index).map(|it| it.as_ref().err());
+        audit::automatic_creation(context, name, result);
+    }
     let mut failures = 0usize;
     let mut first = None;
     let mut unreported = None;
@@ -250,6 +256,9 @@ async fn create_missing(
                 refused.insert(name.clone(), code);
             }
             code => {
+                if topic_policy::has_refused(&refusal) {
+                    refused.insert(name.clone(), code);
+                }
                 // A limit reports itself.
                 if code != ErrorCode::PolicyViolation {
                     unreported.get_or_insert_with(|| refusal.to_string());

@@ -8,7 +8,8 @@ use std::time::Duration;
 use bytes::{BufMut, Bytes, BytesMut};
 use tokio::time::Instant;
 
-use crate::{dispatch, handler, table};
+use crate::connection::Connection;
+use crate::{audit, dispatch, handler, table};
 use milena_actors::runtime::clock::Clock;
 use milena_net::Reply;
 use milena_security::sasl::{Exchange, Login, Mechanism, Refused, Rules, Step, Users};
@@ -36,9 +37,9 @@ pub struct Authenticator {
 
 /// A successful authentication.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SaslLogin {
-    pub login: Login,
-    pub mechanism: Mechanism,
+struct SaslLogin {
+    login: Login,
+    mechanism: Mechanism,
 }
 
 /// The session's decision about a frame.
@@ -77,7 +78,7 @@ pub struct MovedLogin(State);
 
 pub(super) struct Session {
     authenticator: Rc<Authenticator>,
-    on_authenticated: Box<dyn Fn(&SaslLogin)>,
+    connection: Rc<Connection>,
     state: RefCell<State>,
 }
 
@@ -94,13 +95,10 @@ fn refuse<A: Answer>(head: &RequestHead, response: &A, reason: String) -> Reply 
 }
 
 impl Session {
-    pub(super) fn new(
-        authenticator: Rc<Authenticator>,
-        on_authenticated: Box<dyn Fn(&SaslLogin)>,
-    ) -> Session {
+    pub(super) fn new(authenticator: Rc<Authenticator>, connection: Rc<Connection>) -> Session {
         Session {
             authenticator,
-            on_authenticated,
+            connection,
             state: RefCell::new(State::New),
         }
     }
@@ -193,6 +191,8 @@ impl Session {
     /// Processes a SaslHandshake. Any other request is an error.
     fn handshake(&self, frame: Bytes, before: Option<SaslLogin>) -> Result<(State, Reply), Reply> {
         let head = read(frame, api_key::SASL_HANDSHAKE)?;
+        self.connection
+            .note_client(head.client_id.as_deref().unwrap_or_default());
         let rules = &self.authenticator.rules;
         let request: SaslHandshakeRequest = handler::decode(head.clone())?;
         let names = rules.mechanisms.iter();
@@ -223,6 +223,20 @@ impl Session {
         Ok((next, respond(&head, &response)))
     }
 
+    fn audit(&self, exchange: &Exchange, step: &Result<Step, String>) {
+        let (principal, error) = match step {
+            Ok(Step::Challenge(_)) => return,
+            Ok(Step::Done(_, login)) => (Some(&login.principal), None),
+            Err(why) => (exchange.claimed(), Some(why.as_str())),
+        };
+        audit::login(
+            &self.connection,
+            exchange.mechanism().name(),
+            principal,
+            error,
+        );
+    }
+
     /// Processes the next message of an exchange. The caller has set `state` to failed, and only
     /// success changes it.
     fn continue_exchange(
@@ -248,16 +262,18 @@ impl Session {
                 Err(reply) => return self.fail(reply),
             }
         };
-        let Authenticator {
-            rules,
-            users,
-            random,
-            clock,
-        } = &*self.authenticator;
+        let rules = &self.authenticator.rules;
+        let Authenticator { users, clock, .. } = &*self.authenticator;
         let mechanism = exchange.mechanism();
-        let step = exchange.answer(&message, rules, users.as_ref(), random());
+        let step = exchange.answer(
+            &message,
+            rules,
+            users.as_ref(),
+            (self.authenticator.random)(),
+        );
         let step = step.map_err(|refused: Refused| refused.to_string());
         let step = step.and_then(|step| check_same_principal(step, before.as_ref()));
+        self.audit(&exchange, &step);
         match step {
             Ok(Step::Challenge(bytes)) => {
                 *state = State::Exchanging {
@@ -269,8 +285,8 @@ impl Session {
             }
             Ok(Step::Done(bytes, login)) => {
                 let lifetime_ms = rules.lifetime_ms(mechanism, &login, clock.wall().0);
+                self.connection.log_in(&login, exchange.groups());
                 let entered = SaslLogin { login, mechanism };
-                (self.on_authenticated)(&entered);
                 let until = lifetime_ms.and_then(|ms| now.checked_add(Duration::from_millis(ms)));
                 *state = State::Authenticated {
                     entered,

@@ -1,11 +1,8 @@
 //! Tests of a SASL listener from the client's point of view.
 
-use std::cell::RefCell;
-
 use proptest::prelude::*;
 
 use super::*;
-use crate::connection::Connection;
 use crate::dispatch::Dispatcher;
 use crate::tests::fixture::Fixture;
 use milena_security::ScramMechanism;
@@ -17,12 +14,10 @@ use milena_wire::protocol::messages::{
 };
 use milena_wire::protocol::{decode_response, encode_request};
 
-type Logins = Rc<RefCell<Vec<String>>>;
-
 /// A connection to a listener with the users alice and bob, whose PLAIN sessions last 5 seconds.
 struct Client {
     service: Authenticated<Dispatcher>,
-    entered: Logins,
+    connection: Rc<Connection>,
 }
 
 impl Client {
@@ -46,12 +41,16 @@ impl Client {
         };
         let connection = Connection::anonymous("SASL_PLAINTEXT", "127.0.0.1");
         let dispatcher = Dispatcher::new(Rc::clone(&fixture.gateway), connection);
-        let entered = Logins::default();
-        let log = Rc::clone(&entered);
-        let service = Authenticated::new(dispatcher, Some(Rc::new(authenticator)), move |one| {
-            log.borrow_mut().push(one.login.principal.to_string());
-        });
-        Client { service, entered }
+        let connection = Rc::clone(dispatcher.connection());
+        let service = Authenticated::new(
+            dispatcher,
+            Some(Rc::new(authenticator)),
+            Rc::clone(&connection),
+        );
+        Client {
+            service,
+            connection,
+        }
     }
 
     async fn send<R: Request>(&self, version: i16, request: R) -> Reply {
@@ -111,7 +110,7 @@ async fn only_authenticated_clients_are_served() {
 
     let client = Client::new();
     assert_eq!(client.log_in(ALICE).await, (0, 5000));
-    assert_eq!(*client.entered.borrow(), ["User:alice"]);
+    assert_eq!(&*client.connection.principal().name, "alice");
     assert!(client.is_served().await);
     assert!(!client.service.awaits_login());
     assert_eq!(client.service.frame_bytes_max(), usize::MAX);
@@ -127,7 +126,7 @@ async fn a_wrong_password_fails_after_a_delay_and_closes_the_connection() {
         auth_bytes: ALICE.to_vec().into()
     });
     assert!(matches!(client.send(2, again).await, Reply::Close(_)));
-    assert!(client.entered.borrow().is_empty());
+    assert_eq!(&*client.connection.principal().name, "ANONYMOUS");
 }
 
 #[tokio::test(start_paused = true)]
@@ -156,7 +155,7 @@ async fn reauthentication_cannot_change_the_principal() {
     client.log_in(ALICE).await;
     tokio::time::sleep(std::time::Duration::from_millis(2000)).await;
     assert_eq!(client.log_in(b"\0bob\0secret").await.0, 58);
-    assert_eq!(*client.entered.borrow(), ["User:alice"]);
+    assert_eq!(&*client.connection.principal().name, "alice");
     assert!(!client.is_served().await);
 }
 
@@ -198,7 +197,7 @@ proptest! {
                 let frame = [head.concat(), rest].concat();
                 client.service.call(frame.into()).await;
             }
-            assert!(client.entered.borrow().is_empty());
+            assert_eq!(&*client.connection.principal().name, "ANONYMOUS");
             assert!(client.service.awaits_login());
         });
     }

@@ -5,21 +5,24 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use tokio::sync::Notify;
 
-use milena_security::sasl::{BearerRules, Denied, Jwks, Login};
+use milena_security::identity::Groups;
+use milena_security::sasl::{BearerRules, ClaimRules, Denied, Jwks, Login};
 
 /// The current key set, shared by all connections and refreshed by a background task.
 #[derive(Debug, Default)]
 pub struct TokenKeys {
     rules: BearerRules,
+    claims: ClaimRules,
     keys: ArcSwap<Jwks>,
     missed: Notify,
 }
 
 impl TokenKeys {
     /// Starts with no keys, so all signed tokens are rejected.
-    pub fn new(rules: BearerRules) -> TokenKeys {
+    pub fn new(rules: BearerRules, claims: ClaimRules) -> TokenKeys {
         TokenKeys {
             rules,
+            claims,
             ..TokenKeys::default()
         }
     }
@@ -39,9 +42,12 @@ impl TokenKeys {
         self.missed.notified().await;
     }
 
-    /// Validates a token and returns the identity of its bearer.
-    pub fn validate(&self, token: &str, now_ms: i64) -> Result<Login, Denied> {
-        self.validate_with(&self.rules, token, now_ms)
+    /// Validates a token, and returns its bearer with the groups.
+    pub fn validate(&self, token: &str, now_ms: i64) -> Result<(Login, Groups), Denied> {
+        let result = self
+            .rules
+            .judge_with(&self.claims, token, &self.keys.load(), now_ms);
+        result.inspect_err(|denied| self.note_denied(*denied))
     }
 
     /// Validates an OpenID Connect ID token, whose audience is the client that requested it.
@@ -50,25 +56,16 @@ impl TokenKeys {
         token: &str,
         client_id: &str,
         now_ms: i64,
-    ) -> Result<Login, Denied> {
-        let rules = BearerRules {
-            audiences: vec![client_id.to_owned()],
-            user_claim: "sub".to_owned(),
-            ..self.rules.clone()
-        };
-        self.validate_with(&rules, token, now_ms)
+    ) -> Result<(), Denied> {
+        let result =
+            self.rules
+                .judge_id_token(&self.claims, (token, client_id), &self.keys.load(), now_ms);
+        result.inspect_err(|denied| self.note_denied(*denied))
     }
 
-    fn validate_with(
-        &self,
-        rules: &BearerRules,
-        token: &str,
-        now_ms: i64,
-    ) -> Result<Login, Denied> {
-        let result = rules.judge(token, &self.keys.load(), now_ms);
-        if result == Err(Denied::UnknownKey) {
+    fn note_denied(&self, denied: Denied) {
+        if denied == Denied::UnknownKey {
             self.missed.notify_one();
         }
-        result
     }
 }

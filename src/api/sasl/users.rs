@@ -7,6 +7,7 @@ use arc_swap::ArcSwap;
 use super::TokenKeys;
 use milena_actors::runtime::clock::Clock;
 use milena_metadata::Image;
+use milena_security::identity::Groups;
 use milena_security::sasl::{Account, Denied, ITERATIONS_MIN, Login, Users, decoy_credential};
 use milena_security::{DelegationToken, ScramCredential, ScramMechanism, TokenSecret};
 
@@ -28,7 +29,7 @@ pub struct ClusterUsers {
 }
 
 impl Users for ClusterUsers {
-    fn judge_token(&self, token: &str) -> Result<Login, Denied> {
+    fn judge_token_with_groups(&self, token: &str) -> Result<(Login, Groups), Denied> {
         let none = Denied::Because("OAUTHBEARER is not configured on this listener");
         let keys = self.bearers.as_ref().ok_or(none)?;
         keys.validate(token, self.clock.wall().0)
@@ -103,16 +104,21 @@ impl Users for ControllerUsers {
         NoUsers.find(mechanism, user, by_token)
     }
 
-    fn judge_token(&self, token: &str) -> Result<Login, Denied> {
+    fn judge_token_with_groups(&self, token: &str) -> Result<(Login, Groups), Denied> {
         let Some(keys) = &self.bearers else {
-            return NoUsers.judge_token(token);
+            return NoUsers.judge_token_with_groups(token);
         };
+        let (login, groups) = keys.validate(token, self.clock.wall().0)?;
         // The session outlives the token, because the controller fences a broker whose connection
         // closes.
-        Ok(Login {
-            expires_ms: None,
-            ..keys.validate(token, self.clock.wall().0)?
-        })
+        let expires_ms = None;
+        Ok((
+            Login {
+                expires_ms,
+                ..login
+            },
+            groups,
+        ))
     }
 }
 

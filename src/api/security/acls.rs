@@ -8,6 +8,7 @@ use crate::errors::ApiError;
 use crate::gateway::Gateway;
 use crate::handler::{REQUEST_TIMEOUT, stored_text};
 use crate::request_context::{Operation, RequestContext, Resource, authorize};
+use milena_metadata::access_rules::admit_acl;
 use milena_metadata::controller::{ACLS_PER_REQUEST_MAX, Reply, Request};
 use milena_security::acl::CLUSTER_NAME;
 use milena_security::{
@@ -142,7 +143,13 @@ pub(crate) async fn create(
     let validated: Vec<Result<(), ApiError>> = match permitted {
         Err(error) => vec![Err(error); count],
         Ok(()) => {
-            let validate = |creation| acl(creation).map(|acl| acls.push(acl));
+            let image = gateway.image.load();
+            let validate = |creation| {
+                let acl = acl(creation)?;
+                admit_acl(&image, &acl).map_err(|refusal| ApiError::from(&refusal))?;
+                acls.push(acl);
+                Ok(())
+            };
             request.creations.into_iter().map(validate).collect()
         }
     };

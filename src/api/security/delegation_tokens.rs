@@ -143,6 +143,10 @@ async fn make(
     context: &RequestContext,
 ) -> Result<(DelegationToken, Vec<u8>), ErrorCode> {
     let (requester, rules) = admit(gateway, context)?;
+    // A delegation token has no claims, so it would escape a deny for one of these groups.
+    if *owner == requester && !context.connection.identity().groups.is_empty() {
+        return Err(ErrorCode::DelegationTokenRequestNotAllowed);
+    }
     if *owner != requester && !may_create_for(context, &owner.to_string()) {
         return Err(ErrorCode::DelegationTokenAuthorizationFailed);
     }

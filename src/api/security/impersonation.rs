@@ -4,7 +4,8 @@
 //! `BrokerHandle::client_as` sends this request first on every connection to another broker. It
 //! needs ClusterAction on the cluster, like Kafka's Envelope request. The request is a version of
 //! [`NODE_REQUEST`], so a broker that does not know it returns UNSUPPORTED_VERSION. Its body is the
-//! principal's type and name, and the host that ACLs match.
+//! principal's type and name, the host that ACLs match, and any groups. A broker that does not know
+//! groups rejects them.
 //!
 //! Invariant: impersonation never adds a permission. Each later request must be authorized for both
 //! the impersonated principal and the node, and the connection cannot switch principals again.
@@ -16,12 +17,15 @@ use crate::request_context::{Operation, RequestContext, Resource, authorize};
 use milena_net::{Transport, round_trip};
 use milena_quorum::node_request::{NODE_REQUEST, Refused, read_node_response};
 use milena_security::Principal;
+use milena_security::identity::Identity;
 use milena_wire::model::ErrorCode;
 use milena_wire::protocol::encode_request_head;
 
 /// The version of [`NODE_REQUEST`] that means impersonation. Far above those of the controller
 /// listener.
 const VERSION: i16 = 1000;
+/// The limit on the strings of a request, which is above that on the groups of a token.
+const TEXTS_MAX: usize = 1000;
 
 /// Why a broker did not switch the connection to the principal.
 #[derive(Debug, thiserror::Error)]
@@ -35,14 +39,13 @@ pub enum ImpersonationError {
     Failed(String),
 }
 
-/// Requests that the broker treat all further requests on this connection as those of `principal` at
-/// `host`. The caller sets the deadline.
+/// Requests that the broker treat all further requests on this connection as those of `identity`.
+/// The caller sets the deadline.
 pub async fn impersonate(
     transport: &mut Transport,
-    principal: &Principal,
-    host: &str,
+    identity: &Identity,
 ) -> Result<(), ImpersonationError> {
-    let response = round_trip(transport, encode(principal, host)?).await;
+    let response = round_trip(transport, encode(identity)?).await;
     let mut response = response.map_err(ImpersonationError::Failed)?;
     // Skips the correlation id.
     response.advance(response.len().min(4));
@@ -55,10 +58,18 @@ pub async fn impersonate(
     }
 }
 
-fn encode(principal: &Principal, host: &str) -> Result<Bytes, ImpersonationError> {
+fn encode(identity: &Identity) -> Result<Bytes, ImpersonationError> {
+    let Identity {
+        principal,
+        groups,
+        host,
+    } = identity;
     let too_long = || ImpersonationError::Failed("the principal is too long".to_owned());
     let mut body = BytesMut::new();
-    for text in [&*principal.kind, &*principal.name, host] {
+    for text in [&principal.kind, &principal.name, host]
+        .into_iter()
+        .chain(groups.names())
+    {
         body.put_u16(u16::try_from(text.len()).map_err(|_| too_long())?);
         body.put_slice(text.as_bytes());
     }
@@ -68,19 +79,23 @@ fn encode(principal: &Principal, host: &str) -> Result<Bytes, ImpersonationError
         .into())
 }
 
-fn decode(mut body: &[u8]) -> Option<(Principal, &str)> {
-    let mut text = || {
+fn decode(mut body: &[u8]) -> Option<Identity> {
+    let mut texts = Vec::new();
+    while !body.is_empty() && texts.len() < TEXTS_MAX {
         let (length, rest) = body.split_first_chunk()?;
         let (text, rest) = rest.split_at_checked(usize::from(u16::from_be_bytes(*length)))?;
         body = rest;
-        str::from_utf8(text).ok()
-    };
-    let principal = Principal {
-        kind: text()?.into(),
-        name: text()?.into(),
-    };
-    let host = text()?;
-    body.is_empty().then_some((principal, host))
+        texts.push(str::from_utf8(text).ok()?);
+    }
+    let (&[kind, name, host], groups) = texts.split_first_chunk()?;
+    body.is_empty().then(|| Identity {
+        principal: Principal {
+            kind: kind.into(),
+            name: name.into(),
+        },
+        groups: groups.iter().copied().collect(),
+        host: host.into(),
+    })
 }
 
 /// Whether this frame, without its size, is an impersonation request.
@@ -108,8 +123,8 @@ pub(crate) fn accept(context: &RequestContext, body: &[u8]) -> Result<Connection
             ),
         });
     }
-    let (principal, host) = decode(body).ok_or_else(|| invalid("the principal is malformed"))?;
-    Ok(Connection::impersonated(principal, host, node))
+    let identity = decode(body).ok_or_else(|| invalid("the principal is malformed"))?;
+    Ok(Connection::impersonated(identity, node))
 }
 
 #[cfg(test)]

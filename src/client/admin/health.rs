@@ -12,7 +12,8 @@ use crate::cluster::Purpose;
 use milena_net::connector::{Connector, NODE_STATUS};
 use milena_wire::model::election::ElectionPlans;
 use milena_wire::model::health::{
-    ClusterHealth, NodeVersions, ScrubStatus, StatusRequest, StrayDirectory,
+    AccessAnswer, AccessQuestion, ClusterHealth, NodeVersions, ScrubStatus, StatusRequest,
+    StrayDirectory,
 };
 use milena_wire::model::{BrokerId, ErrorCode};
 use milena_wire::release;
@@ -64,11 +65,30 @@ impl Admin {
     /// Fails if no broker responds, or if none supports or permits the request.
     #[doc(hidden)]
     pub fn node_versions(&self) -> impl Future<Output = Result<NodeVersions, ClientError>> {
+        self.ask_any(StatusRequest::Versions)
+    }
+
+    /// Returns whether a principal may perform an operation, according to any broker.
+    ///
+    /// # Errors
+    /// Fails if no broker responds, or if none supports or permits the request.
+    #[doc(hidden)]
+    pub fn explain_access(
+        &self,
+        question: AccessQuestion,
+    ) -> impl Future<Output = Result<AccessAnswer, ClientError>> {
+        self.ask_any(StatusRequest::ExplainAccess(question))
+    }
+
+    fn ask_any<T: DeserializeOwned + Send + 'static>(
+        &self,
+        request: StatusRequest,
+    ) -> impl Future<Output = Result<T, ClientError>> {
         self.call(async move |call: Call| {
             let mut result = Err(ClientError::Unreachable("no known brokers".to_owned()));
             for (host, port) in call.cluster().candidates() {
                 let connector = call.cluster().connector_to(Purpose::General, &host, port);
-                result = send(&connector, &StatusRequest::Versions, VERSIONS_TIMEOUT).await;
+                result = send(&connector, &request, VERSIONS_TIMEOUT).await;
                 result = result.map_err(unknown_request);
                 if result.is_ok() || call.timeout().is_zero() {
                     break;

@@ -2,6 +2,7 @@
 //! released, so it cannot store them.
 
 use super::ServerConfig;
+use crate::audit::{self, AuditConfig};
 use crate::cluster::QuorumNodes;
 use crate::console::{self, ConsoleConfig};
 use crate::error::ConfigError;
@@ -11,6 +12,7 @@ use crate::roles::Roles;
 use crate::{object_store, tls};
 use milena_metadata::ConfigValues;
 use milena_net::tls::{TlsError, TlsSettings};
+use milena_security::sasl::ClaimRules;
 use milena_settings::key;
 use milena_tier::StoreConfig;
 
@@ -31,6 +33,18 @@ impl ServerConfig {
     #[doc(hidden)]
     pub fn quorum_nodes(&self) -> Result<QuorumNodes, ConfigError> {
         QuorumNodes::read(&self.values, &self.listeners)
+    }
+
+    /// Returns the settings of the audit log.
+    #[doc(hidden)]
+    pub fn audit(&self) -> AuditConfig {
+        audit::read(&self.values).expect("the values were validated")
+    }
+
+    /// Returns the rules for the claims of a listener's tokens.
+    #[doc(hidden)]
+    pub fn claim_rules(&self, listener: &str) -> ClaimRules {
+        crate::sasl::claim_rules(&self.values, listener).expect("the values were validated")
     }
 
     /// Returns the console's settings, or `None` if this node serves no console.

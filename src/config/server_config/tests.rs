@@ -245,7 +245,7 @@ fn unknown_keys_cause_warnings_with_suggestions() {
         warning: server.properties, line 1: unknown key log.dris is ignored; did you mean log.dirs?
         warning: server.properties, line 2: zookeeper.connect is ignored: Kafka 4 and Milena do not use ZooKeeper
         warning: server.properties, line 3: unknown key my.own is ignored; config/reference.md lists all keys
-        warning: server.properties, line 4: listener.name.a.max.connections.per.ip is ignored: only ssl.*, sasl.*, connections.max.reauth.ms, max.connections and max.connection.creation.rate can be set for one listener; set others without the prefix
+        warning: server.properties, line 4: listener.name.a.max.connections.per.ip is ignored: only ssl.*, sasl.*, milena.oauth.*, connections.max.reauth.ms, max.connections and max.connection.creation.rate can be set for one listener; set others without the prefix
     "#]]
     .assert_eq(&notices(&config));
 }

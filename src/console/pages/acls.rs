@@ -125,7 +125,7 @@ pub(crate) fn create_form(cx: &Context) -> Page {
             (field(cx, "pattern", "Match").select([("literal", "Exact name"), ("prefixed", "Prefix")]))
         }
         (field(cx, "name", "Resource name").hint("Use * for all. Leave empty for the cluster.").input("text"))
-        (field(cx, "host", "Client address").initial("*").hint("An IP address, or * for any.").required().input("text"))
+        (field(cx, "host", "Client address").initial("*").hint("An IP address, a range such as 10.0.0.0/8, or * for any.").required().input("text"))
     };
     Page::new("Create ACL", widgets::form(&fields, "Create ACL", "/acls"))
 }

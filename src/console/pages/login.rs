@@ -11,22 +11,27 @@ use crate::params::link;
 use crate::response::{self, Body};
 use crate::{State, audit, guard, layout};
 use milena_security::Principal;
+use milena_security::identity::Groups;
 use milena_wire::model::Uuid;
 
 /// Returns the id and the user of the request's session, if it is still valid.
-pub(crate) fn session(state: &State, headers: &HeaderMap) -> Option<(String, Principal)> {
+pub(crate) fn session(state: &State, headers: &HeaderMap) -> Option<(String, (Principal, Groups))> {
     let id = Cookie::session(&state.settings, headers).get(headers)?;
     let mut sessions = state.sessions.borrow_mut();
     let login = sessions.get(id, state.host.now())?;
     if !state.host.is_current(login) {
-        audit::session(
+        audit::expiry(
+            state,
             &login.principal,
-            "was signed out: the credential has expired or changed",
+            "the credential has expired or changed",
         );
         sessions.end(id);
         return None;
     }
-    Some((id.to_owned(), login.principal.clone()))
+    Some((
+        id.to_owned(),
+        (login.principal.clone(), login.groups.clone()),
+    ))
 }
 
 /// Returns the page to show after signing in.
@@ -81,10 +86,9 @@ pub(super) async fn sign_in(
             "Too many failed attempts. Wait a few seconds and try again.",
         ));
     }
-    let login = authenticate
-        .await
-        .inspect_err(|error| audit::failed_login(address, error))?;
-    audit::session(&login.principal, format_args!("signed in from {address}"));
+    let login = authenticate.await;
+    audit::login(cx, login.as_ref().map(|it| &it.principal));
+    let login = login?;
     throttle.borrow_mut().refund(address, user);
     let id = random_secret(cx);
     let mut sessions = sessions.borrow_mut();
@@ -96,11 +100,7 @@ pub(super) async fn sign_in(
 pub(crate) fn sign_out(cx: &Context, headers: &HeaderMap) -> Response<Body> {
     if let Some(id) = &cx.session {
         cx.state.sessions.borrow_mut().end(id);
-        let address = cx.caller.address;
-        audit::session(
-            &cx.caller.principal,
-            format_args!("signed out from {address}"),
-        );
+        audit::logout(cx);
     }
     Cookie::session(&cx.state.settings, headers).set(response::redirect("/login"), "")
 }

@@ -230,7 +230,7 @@ pub(crate) async fn export(cx: &Rc<Context>) -> Result<Response<Body>> {
     let filter = Filter::of(cx)?;
     let mut reader = RangeReader::new(cx, &topic.name)?;
     reader.start(cx, selection.ranges).await?;
-    audit::Entry::new(cx).finish("started");
+    audit::Entry::new(cx).finish(None);
     let cx = Rc::clone(cx);
     let (sender, receiver) = mpsc::channel(1);
     spawn_local(async move {

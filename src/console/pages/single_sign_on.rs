@@ -147,7 +147,7 @@ async fn renew(state: Rc<State>, id: String, login: Login) {
         }
         Err(error) => {
             state.sessions.borrow_mut().end(&id);
-            audit::session(&login.principal, format_args!("was signed out: {error}"));
+            audit::expiry(&state, &login.principal, error);
         }
     }
 }

@@ -143,11 +143,12 @@ impl ConsumerGroup {
         {
             return None;
         }
-        if request.access.is_some()
+        if let Some(access) = &request.access
             && let Some(expression) = regex_of(&member.value)
-            && !self
-                .permissions
-                .is_current(id, expression, &self.state.regexes)
+            && !(self.permissions.has_access(id, access)
+                && self
+                    .permissions
+                    .is_current(id, expression, &self.state.regexes))
         {
             return None;
         }

@@ -133,11 +133,12 @@ fn every_topic_key_reaches_its_setting() {
     };
     let tables = tables(&[]);
     let usual = TopicSettings::resolve(&Image::default(), &tables, BrokerId(1), "t");
-    // These two keys do not concern the partitions.
+    // These keys do not concern the partitions.
     let is_setting = |name: &str| {
         ![
             crate::controller::PENDING_FACTOR,
             crate::internal_topics::REGISTRY_OWNS,
+            crate::topic_policy::PROTECTION,
         ]
         .contains(&name)
     };

@@ -9,12 +9,14 @@ use std::collections::BTreeSet;
 use super::Planner;
 use super::requests::{ConfigOperation, Operation};
 use super::topics::invalid_name;
+use crate::access_rules;
 use crate::client_metrics::Subscription;
 use crate::config_check::{
     CORDONED_LOG_DIRS, VALUE_BYTES_MAX, VALUES_PER_RESOURCE_MAX, check_amount, check_broker,
     check_cordoned, check_group, check_known, check_topic, check_value,
 };
 use crate::config_layers::ConfigLayers;
+use crate::config_layers::ConfigTables;
 use crate::deletion_hold::{self, HOLD};
 use crate::dynamic_limits;
 use crate::effective_config::entries;
@@ -101,6 +103,12 @@ impl Planner<'_, '_> {
                 Some(value) => after.insert(operation.key.clone(), value),
                 None => after.remove(&operation.key),
             };
+        }
+        if replace {
+            // A tool that does not know these keys would otherwise lift a deny or a protection.
+            for (key, value) in before.iter().filter(|it| access_rules::is_rule_key(it.0)) {
+                after.entry(key.clone()).or_insert_with(|| value.clone());
+            }
         }
         if resource.kind == ResourceKind::Broker {
             keep_recovery_keys(resource, operations, replace.then_some(&before), &mut after)?;
@@ -238,12 +246,19 @@ impl Planner<'_, '_> {
         after: &ConfigValues,
     ) -> Result<(), Refusal> {
         check_amount(after).map_err(|error| Refusal::InvalidConfig(error.0))?;
+        let changed = after
+            .iter()
+            .filter(|(key, value)| before.get(*key) != Some(value));
+        access_rules::admit_keys(self.image(), changed.map(|(key, _)| key.as_str()))?;
         let tables = &self.config().tables;
         match resource.kind {
             ResourceKind::Topic => {
                 let layers = self.topic_layers(&resource.name);
                 check_topic(tables, &layers, after)
                     .map_err(|error| Refusal::InvalidConfig(error.0))?;
+                let proposed = layers.clone().with_topic_values(after);
+                self.topic_policy()
+                    .check_settings(&resource.name, Some(&layers), &proposed)?;
                 self.validate_registry_keys(&resource.name, after)?;
                 self.validate_tiering(&resource.name, after)
             }
@@ -268,6 +283,7 @@ impl Planner<'_, '_> {
     ) -> Result<(), Refusal> {
         reject_provider_references(before, after)?;
         let tables = &self.config().tables;
+        validate_own_keys(tables, broker, before, after)?;
         let new = || {
             after
                 .iter()
@@ -343,6 +359,32 @@ fn keep_recovery_keys(
         if let Some(value) = replaced.and_then(|values| values.get(key)) {
             after.entry(key.to_owned()).or_insert_with(|| value.clone());
         }
+    }
+    Ok(())
+}
+
+/// Rejects a rule that would not be enforced: one for a single broker, or with a mistyped key.
+fn validate_own_keys(
+    tables: &ConfigTables,
+    broker: &str,
+    before: &ConfigValues,
+    after: &ConfigValues,
+) -> Result<(), Refusal> {
+    for (key, value) in after
+        .iter()
+        .filter(|(key, value)| before.get(*key) != Some(value))
+    {
+        access_rules::validate_members(key, value)?;
+        let is_known =
+            tables.broker_key(key).is_some() || access_rules::group_of_key(key).is_some();
+        let reason = if key.starts_with("milena.") && !is_known {
+            "is not a key of a broker"
+        } else if access_rules::is_rule_key(key) && !broker.is_empty() {
+            "cannot be set for a single broker. Set it as the default of all brokers"
+        } else {
+            continue;
+        };
+        return Err(Refusal::InvalidConfig(format!("{} {reason}.", shown(key))));
     }
     Ok(())
 }

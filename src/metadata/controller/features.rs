@@ -11,6 +11,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::Planner;
+use crate::access_rules::{self, RULES_LEVEL};
 use crate::image::Image;
 use crate::operations_image::OperationsImage;
 use crate::records::MetadataRecord;
@@ -94,9 +95,9 @@ const ELR_VERSION: &str = "eligible.leader.replicas.version";
 /// Milena's own feature, whose level specifies the metadata records that every node can read.
 /// Unset, it allows the records of stored format 2. Level 1 adds reassignments and eligible leader
 /// replicas; level 2 adds ACLs, credentials, quotas and delegation tokens; level 3 adds tiered
-/// storage; level 4 adds broker modes and rebalances.
+/// storage; level 4 adds broker modes and rebalances; level 5 adds the [`access_rules`].
 pub const RECORDS_VERSION: &str = "milena.metadata.version";
-pub const RECORDS_VERSION_MAX: i16 = 4;
+pub const RECORDS_VERSION_MAX: i16 = 5;
 
 /// Returns the level of [`RECORDS_VERSION`]. Check it on the planned image before writing a record
 /// that needs a level above 1. Every cluster with a registered broker is at level 1 or higher.
@@ -176,6 +177,24 @@ impl Planner<'_, '_> {
         Ok(())
     }
 
+    /// Returns why [`RECORDS_VERSION`] cannot be lowered. `loses` is whether it would fall below a
+    /// level.
+    fn downgrade_obstacle(&self, loses: impl Fn(i16) -> bool) -> Option<&'static str> {
+        Some(
+            if loses(operations::LEVEL) && self.image().operations != OperationsImage::default() {
+                "The cluster has records of a rebalance or of maintenance mode, which nodes at that level cannot read."
+            } else if loses(REMOTE_LOGS_LEVEL) && self.uses_tiering() {
+                "The cluster has topics that use or have used tiered storage, which nodes at that level cannot read."
+            } else if loses(SECURITY_LEVEL) && self.has_security_records() {
+                "The cluster has ACLs, credentials, quotas or delegation tokens, which nodes at that level cannot read."
+            } else if loses(RULES_LEVEL) && access_rules::are_in_use(self.image()) {
+                "The cluster has groups, ACLs for address ranges, a topic policy or protected topics, which nodes at that level ignore."
+            } else {
+                return None;
+            },
+        )
+    }
+
     fn validate_feature_update(&self, update: &FeatureUpdate) -> Result<(), String> {
         let FeatureUpdate { feature, level, .. } = update;
         let invalid = |reason: String| {
@@ -220,18 +239,10 @@ impl Planner<'_, '_> {
             _ if *name == ELR_VERSION && *level < current => {
                 invalid("Eligible leader replicas cannot be disabled.".to_owned())
             }
-            _ if *name == RECORDS_VERSION && *level < operations::LEVEL.min(current) && self.image().operations != OperationsImage::default() => invalid(
-                "The cluster has records of a rebalance or of maintenance mode, which nodes at that level cannot read."
-                    .to_owned(),
-            ),
-            _ if *name == RECORDS_VERSION && *level < REMOTE_LOGS_LEVEL.min(current) && self.uses_tiering() => invalid(
-                "The cluster has topics that use or have used tiered storage, which nodes at that level cannot read."
-                    .to_owned(),
-            ),
-            _ if *name == RECORDS_VERSION && *level < SECURITY_LEVEL.min(current) && self.has_security_records() => invalid(
-                "The cluster has ACLs, credentials, quotas or delegation tokens, which nodes at that level cannot read."
-                    .to_owned(),
-            ),
+            _ if *name == RECORDS_VERSION => {
+                let obstacle = self.downgrade_obstacle(|needed| *level < needed.min(current));
+                obstacle.map_or(Ok(()), |reason| invalid(reason.to_owned()))
+            }
             UpgradeType::SafeDowngrade if is_metadata && *level < current => unsupported_downgrade(
                 "Refusing to perform the requested downgrade because it might delete metadata \
                  information.",

@@ -10,6 +10,7 @@ use crate::image::{Image, PartitionImage, TopicImage};
 use crate::records::MetadataRecord;
 use crate::recovery::initial_leader_epoch;
 use crate::refusal::Refusal;
+use crate::topic_policy::PARTITIONS;
 use milena_wire::model::{BrokerId, LeaderEpoch, TopicId};
 
 /// A damaged log must not use up the leader epochs of its partition.
@@ -73,6 +74,8 @@ impl Planner<'_, '_> {
         if too_many {
             return Err(too_many_partitions());
         }
+        self.topic_policy()
+            .check_count(&topic.name, PARTITIONS, Some(present), wanted)?;
         let added = wanted - present;
         let placed = match &request.assignments {
             Some(assignments) => self.validate_added_assignments(&topic, added, assignments)?,

@@ -9,6 +9,7 @@ use super::partition_changes::PartitionChangeBuilder;
 use super::partitions::unknown;
 use super::requests::Reassignment;
 use crate::refusal::Refusal;
+use crate::topic_policy::REPLICATION_FACTOR;
 use milena_wire::model::BrokerId;
 
 impl Planner<'_, '_> {
@@ -51,6 +52,12 @@ impl Planner<'_, '_> {
                         target.len()
                     )));
                 }
+                self.topic_policy().check_count(
+                    name,
+                    REPLICATION_FACTOR,
+                    Some(factor),
+                    target.len(),
+                )?;
                 builder.reassign(target);
             }
             None if !builder.special.is_reassigning() => {

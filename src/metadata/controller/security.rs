@@ -5,6 +5,7 @@ use std::collections::{BTreeSet, HashSet};
 use super::Planner;
 use super::features::{RECORDS_VERSION, SECURITY_LEVEL, records_level};
 use super::requests::{QuotaChange, ScramChange};
+use crate::access_rules;
 use crate::records::MetadataRecord;
 use crate::refusal::Refusal;
 use crate::security_image::SecurityImage;
@@ -43,6 +44,7 @@ impl Planner<'_, '_> {
     pub(super) fn create_acls(&mut self, acls: Vec<Acl>) -> Vec<Result<(), Refusal>> {
         let mut create = |acl| {
             self.require_security_records()?;
+            access_rules::admit_acl(self.image(), &acl)?;
             if !self.image().security.acls.contains(&acl) {
                 self.write_if_room(MetadataRecord::Acl { acl })?;
             }

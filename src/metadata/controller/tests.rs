@@ -14,6 +14,7 @@ mod property;
 mod reassignments;
 mod remote_logs;
 mod security;
+mod topic_policy;
 mod topics;
 mod unclean_recovery;
 

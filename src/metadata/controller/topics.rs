@@ -7,10 +7,12 @@ use super::Planner;
 use super::capacity::topic_resource;
 use super::partitions::{Replicas, too_many_partitions};
 use super::requests::{CreatedTopic, CreatedTopicConfig, DeletedTopic, NewTopic, TopicRef};
+use crate::access_rules;
 use crate::config_check::{check_amount, check_topic};
 use crate::image::ConfigValues;
 use crate::records::MetadataRecord;
 use crate::refusal::Refusal;
+use crate::topic_policy::{PARTITIONS, PROTECTION, REPLICATION_FACTOR, is_protected};
 use milena_wire::model::{BrokerId, InvalidTopicName, Uuid, validate_topic_name};
 
 /// The name of Kafka's metadata topic, which is reserved.
@@ -55,6 +57,7 @@ impl Planner<'_, '_> {
         self.validate_name(&topic.name)?;
         let values = self.validate_configs(&topic)?;
         let placed = self.place_topic(&topic)?;
+        self.enforce_policy(&topic.name, &values, &placed)?;
         self.require_room_for_topic(&topic.name, &values, &placed)?;
         let created = CreatedTopic {
             id: Uuid::from_random((self.random)()),
@@ -69,6 +72,25 @@ impl Planner<'_, '_> {
             self.write_topic(topic.name, created.id, values, placed);
         }
         Ok(created)
+    }
+
+    fn enforce_policy(
+        &self,
+        name: &str,
+        values: &ConfigValues,
+        placed: &[Replicas],
+    ) -> Result<(), Refusal> {
+        access_rules::admit_keys(self.image(), values.keys().map(String::as_str))?;
+        let policy = self.topic_policy();
+        policy.check_name(name)?;
+        policy.check_count(name, PARTITIONS, None, placed.len())?;
+        policy.check_count(
+            name,
+            REPLICATION_FACTOR,
+            None,
+            placed.first().map_or(0, Vec::len),
+        )?;
+        policy.check_settings(name, None, &self.topic_layers("").with_topic_values(values))
     }
 
     fn write_topic(&mut self, name: String, id: Uuid, values: ConfigValues, placed: Vec<Replicas>) {
@@ -225,6 +247,12 @@ impl Planner<'_, '_> {
                     ),
                 };
                 let topic = found.ok_or(refusal)?;
+                if is_protected(self.image(), &topic.name) {
+                    return Err(Refusal::PolicyViolation(format!(
+                        "Topic {} has {PROTECTION}=true. Remove that key before you delete the topic.",
+                        topic.name
+                    )));
+                }
                 let deleted = DeletedTopic {
                     name: topic.name.to_string(),
                     id: topic.id,

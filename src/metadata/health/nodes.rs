@@ -4,10 +4,13 @@ use std::time::Duration;
 
 use super::Facts;
 use super::status::{BrokerStatus, DirectoryState, DirectoryStatus};
+use crate::access_rules::{RULES_LEVEL, are_in_use};
+use crate::controller::records_level;
 use crate::image::BrokerImage;
 use crate::internal_topics::{SCHEMAS, is_owned_by_registry};
 use milena_wire::model::health::{Kind, Problem, Severity};
 use milena_wire::model::{BrokerId, shown};
+use milena_wire::release;
 
 /// The usage from which a disk is reported as nearly full.
 pub(super) const NEARLY_FULL_PERCENT: u64 = 90;
@@ -42,6 +45,7 @@ pub(super) fn problems(facts: &Facts<'_>) -> Vec<Problem> {
     }
     problems.extend(facts.controllers.values().flatten().cloned());
     problems.extend(hidden_by_certificates(facts));
+    problems.extend(ignored_rules(facts));
     // Only the leader knows the state of the voters.
     if facts.quorum.leader.is_some() {
         let voters = facts.quorum.voters.keys();
@@ -52,6 +56,19 @@ pub(super) fn problems(facts: &Facts<'_>) -> Vec<Problem> {
         }));
     }
     problems
+}
+
+/// Reports the brokers that were rolled back after the level of the access rules was raised.
+fn ignored_rules(facts: &Facts<'_>) -> Vec<Problem> {
+    let older = facts.brokers.iter().filter(|(_, status)| {
+        !release::is_0_3_or_later(status.version.as_deref().unwrap_or(release::UNREPORTED))
+    });
+    let applies = |_: &_| records_level(facts.image) >= RULES_LEVEL && are_in_use(facts.image);
+    let problems = older.take_while(applies).map(|(id, _)| {
+        let message = format!("broker {id} runs a version before 0.3, which ignores ACLs for groups and address ranges, and the guard rails");
+        Problem::new(Severity::Critical, Kind::RulesIgnored, message, "stop or upgrade it").on(*id)
+    });
+    problems.collect()
 }
 
 /// Returns the problems that a node can find without the other nodes.

@@ -458,6 +458,28 @@ fn a_registry_outage_is_a_problem_but_a_rolling_start_is_not() {
     assert!(cluster.problems().is_empty());
 }
 
+#[test]
+fn an_older_broker_is_a_problem_once_a_rule_needs_a_newer_one() {
+    let mut cluster = Cluster::new(&[(ALL, ALL)]);
+    for id in [1, 2] {
+        cluster.status(id).version = Some("0.3.0".to_owned());
+    }
+    cluster.status(3).version = None;
+    let feature = crate::controller::RECORDS_VERSION.to_owned();
+    cluster.image.features.insert(feature, 5);
+    assert!(cluster.problems().is_empty());
+    let defaults = crate::records::ConfigResource {
+        kind: crate::records::ResourceKind::Broker,
+        name: String::new(),
+    };
+    let values = [("milena.acl.group.ops".to_owned(), "User:a".to_owned())];
+    cluster
+        .image
+        .configs
+        .insert_mut(defaults, std::sync::Arc::new(values.into()));
+    assert_eq!(cluster.problems(), ["rules-ignored"]);
+}
+
 fn raised(kind: Kind, node: i32) -> Problem {
     Problem::new(Severity::Critical, kind, "it fails".to_owned(), "fix it").on(BrokerId(node))
 }

@@ -288,3 +288,89 @@ proptest! {
         }
     }
 }
+
+fn index_of_writers(rules: &[(Permission, &str, &str)]) -> AclIndex {
+    let mut index = AclIndex::default();
+    for (permission, principal, host) in rules {
+        index.insert(&Acl {
+            resource: ResourceType::Topic,
+            pattern: AclPattern::Literal("t".to_owned()),
+            principal: (*principal).to_owned(),
+            host: (*host).to_owned(),
+            operation: AclOperation::Write,
+            permission: *permission,
+        });
+    }
+    index
+}
+
+fn may_write(index: &AclIndex, host: &str, groups: Memberships<'_>) -> bool {
+    let action = Action {
+        principal: &Principal::user("ops"),
+        host,
+        operation: AclOperation::Write,
+        resource: ResourceType::Topic,
+        name: "t",
+    };
+    let allowed = index.judge_member(&action, groups) == AclAnswer::Allowed;
+    assert_eq!(index.allows_member_somewhere(&action, groups), allowed);
+    allowed
+}
+
+#[test]
+fn a_range_allows_and_denies_the_addresses_of_its_family() {
+    for (range, host, matches) in [
+        ("127.0.0.0/8", "127.0.0.1", true),
+        ("127.0.0.0/8", "::ffff:127.0.0.1", true),
+        ("127.0.0.0/8", "128.0.0.0", false),
+        ("10.0.0.9/24", "10.0.0.0", true),
+        ("010.0.0.9/24", "10.0.0.255", true),
+        ("0.0.0.0/0", "::1", false),
+        ("0.0.0.0/0", "in-process", false),
+        ("::/0", "127.0.0.1", false),
+        ("2001:DB8::/32", "2001:db8::7", true),
+        ("[::1]/128", "::1", true),
+        ("::1%1/128", "::1", true),
+        ("127.0.0.1/33", "127.0.0.1", false),
+    ] {
+        let none = [Groups::NONE; 2];
+        let allowing = index_of_writers(&[(Permission::Allow, "User:ops", range)]);
+        assert_eq!(may_write(&allowing, host, none), matches, "{range} {host}");
+        let denying = index_of_writers(&[
+            (Permission::Allow, "User:ops", "*"),
+            (Permission::Deny, "User:ops", range),
+        ]);
+        assert_eq!(may_write(&denying, host, none), !matches, "{range} {host}");
+    }
+}
+
+#[test]
+fn a_deny_for_any_group_wins_however_many_groups_there_are() {
+    let index = index_of_writers(&[
+        (Permission::Allow, "Group:ops", "*"),
+        (Permission::Allow, "Group:/sales/admin", "*"),
+        (Permission::Deny, "Group:guests", "*"),
+        (Permission::Deny, "Group:*", "10.0.0.0/8"),
+    ]);
+    for unrelated in [0, 50] {
+        for (claimed, listed, host, allowed) in [
+            (&[][..], &[][..], "::1", false),
+            (&["ops"], &[], "::1", true),
+            (&[], &["ops"], "::1", true),
+            (&["admin"], &["Ops"], "::1", false),
+            (&["ops"], &["guests"], "::1", false),
+            (&["guests", "ops"], &[], "::1", false),
+            (&["ops"], &[], "10.0.0.1", false),
+        ] {
+            let others = (0..unrelated).map(|it| format!("other-{it}"));
+            let claimed =
+                Groups::from_iter(others.chain(claimed.iter().map(|it: &&str| it.to_string())));
+            let listed = Groups::from_iter(listed.iter().map(|it: &&str| it.to_string()));
+            assert_eq!(
+                may_write(&index, host, [&claimed, &listed]),
+                allowed,
+                "{claimed:?} {listed:?}"
+            );
+        }
+    }
+}

@@ -7,12 +7,19 @@
 use serde_json::Value;
 
 use super::base64::decode_url;
+use super::claims::ClaimRules;
 use super::jwks::{Jwks, Unverified};
 use super::{Login, Refused};
 use crate::Principal;
+use crate::identity::Groups;
 
 /// The error challenge for a rejected token (RFC 7628, section 3.2.2).
 pub(super) const INVALID_TOKEN: &[u8] = br#"{"status":"invalid_token"}"#;
+
+const OTHER_ISSUER: &str = "the token comes from another issuer";
+const OTHER_AUDIENCE: &str = "the token is for another audience";
+const NO_USER: &str = "the token names no user";
+const WRONG_SIGNATURE: &str = "the token's signature is invalid";
 
 /// The validation settings for tokens.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -37,6 +44,28 @@ pub enum Denied {
     UnknownKey,
     /// Any other reason, as a message that is safe to send to the client.
     Because(&'static str),
+}
+
+impl Denied {
+    /// Returns the settings that an operator should check, if the reason does not name them.
+    #[doc(hidden)]
+    pub fn advice(self) -> Option<&'static str> {
+        match self {
+            Denied::Because(OTHER_ISSUER) => Some(
+                "check sasl.oauthbearer.expected.issuer; Entra ID names another issuer in access tokens of version 1, so set requestedAccessTokenVersion to 2 in the manifest of the API",
+            ),
+            Denied::Because(OTHER_AUDIENCE) => {
+                Some("check sasl.oauthbearer.expected.audience and milena.console.oidc.scope")
+            }
+            Denied::Because(NO_USER) => {
+                Some("check sasl.oauthbearer.sub.claim.name and milena.console.oidc.scope")
+            }
+            Denied::UnknownKey | Denied::Because(WRONG_SIGNATURE) => Some(
+                "check sasl.oauthbearer.jwks.endpoint.url, and that milena.console.oidc.scope requests a token for Kafka",
+            ),
+            Denied::Because(_) => None,
+        }
+    }
 }
 
 impl From<Denied> for Refused {
@@ -80,6 +109,47 @@ impl BearerRules {
     /// # Errors
     /// If the token is malformed, or its signature or claims are invalid.
     pub fn judge(&self, token: &str, keys: &Jwks, now_ms: i64) -> Result<Login, Denied> {
+        let judged = self.judge_with(&ClaimRules::default(), token, keys, now_ms);
+        judged.map(|(login, _)| login)
+    }
+
+    /// Like [`BearerRules::judge`], with further rules. Also returns the token's groups.
+    #[doc(hidden)]
+    pub fn judge_with(
+        &self,
+        rules: &ClaimRules,
+        token: &str,
+        keys: &Jwks,
+        now_ms: i64,
+    ) -> Result<(Login, Groups), Denied> {
+        let claims = self.verify(token, keys)?;
+        let login = self.judge_claims(&claims, now_ms)?;
+        rules.check_email(&claims, &self.user_claim)?;
+        Ok((login, rules.judge(&claims)?))
+    }
+
+    /// Validates an OpenID Connect ID token, whose audience is the client that has requested it. The
+    /// user and the required claims may be in the access token alone.
+    #[doc(hidden)]
+    pub fn judge_id_token(
+        &self,
+        rules: &ClaimRules,
+        (token, client_id): (&str, &str),
+        keys: &Jwks,
+        now_ms: i64,
+    ) -> Result<(), Denied> {
+        let own = BearerRules {
+            audiences: vec![client_id.to_owned()],
+            user_claim: "sub".to_owned(),
+            ..self.clone()
+        };
+        let claims = self.verify(token, keys)?;
+        own.judge_claims(&claims, now_ms)?;
+        rules.check_email(&claims, &self.user_claim)
+    }
+
+    /// Returns the claims of a token with a valid signature.
+    fn verify(&self, token: &str, keys: &Jwks) -> Result<Value, Denied> {
         let no_token = Denied::Because("the token is not a valid JWT");
         let (signed, signature) = token.rsplit_once('.').ok_or(no_token)?;
         let (head, claims) = signed.split_once('.').ok_or(no_token)?;
@@ -98,10 +168,10 @@ impl BearerRules {
             keys.verify(id, algorithm, signed.as_bytes(), &signature)
                 .map_err(|why| match why {
                     Unverified::UnknownKey => Denied::UnknownKey,
-                    Unverified::Wrong => Denied::Because("the token's signature is invalid"),
+                    Unverified::Wrong => Denied::Because(WRONG_SIGNATURE),
                 })?;
         }
-        self.judge_claims(&claims, now_ms)
+        Ok(claims)
     }
 
     fn judge_claims(&self, claims: &Value, now_ms: i64) -> Result<Login, Denied> {
@@ -128,7 +198,7 @@ impl BearerRules {
         }
         let issuer = claims.get("iss").and_then(Value::as_str);
         if self.issuer.is_some() && issuer != self.issuer.as_deref() {
-            return because("the token comes from another issuer");
+            return because(OTHER_ISSUER);
         }
         let is_ours = |audience: &Value| {
             let audience = audience.as_str().unwrap_or_default();
@@ -140,11 +210,11 @@ impl BearerRules {
             None => false,
         };
         if !self.audiences.is_empty() && !is_for_us {
-            return because("the token is for another audience");
+            return because(OTHER_AUDIENCE);
         }
         let user = claims.get(&self.user_claim).and_then(Value::as_str);
         match user.filter(|user| !user.is_empty()) {
-            None => because("the token names no user"),
+            None => because(NO_USER),
             Some(user) => Ok(Login {
                 principal: Principal::user(user),
                 by_token: false,

@@ -38,6 +38,12 @@ impl PlainUsers {
         self.0.is_empty()
     }
 
+    /// Returns the user that a PLAIN message names, if there is such a user.
+    pub(super) fn claimed<'a>(&self, message: &'a [u8]) -> Option<&'a str> {
+        let user = std::str::from_utf8(message).ok()?.split('\0').nth(1)?;
+        self.0.contains_key(user).then_some(user)
+    }
+
     /// Verifies a PLAIN message and returns the user name.
     pub(super) fn judge(&self, message: &[u8]) -> Result<String, Refused> {
         let malformed = Refused::Message(

@@ -3,6 +3,7 @@
 use super::bearer::{self, Denied};
 use super::scram::{ClientFirst, ScramServer, new_nonce};
 use super::{Account, Login, Mechanism, PlainUsers, Refused};
+use crate::identity::Groups;
 use crate::{Principal, ScramMechanism};
 
 /// The SASL settings of one listener.
@@ -59,6 +60,12 @@ pub trait Users {
             "this listener does not accept OAUTHBEARER tokens",
         ))
     }
+
+    /// Like [`Users::judge_token`], and also returns the token's groups.
+    #[doc(hidden)]
+    fn judge_token_with_groups(&self, token: &str) -> Result<(Login, Groups), Denied> {
+        Ok((self.judge_token(token)?, Groups::default()))
+    }
 }
 
 /// The result of processing one client message.
@@ -74,6 +81,8 @@ pub enum Step {
 pub struct Exchange {
     mechanism: Mechanism,
     state: State,
+    claimed: Option<Principal>,
+    groups: Groups,
 }
 
 enum State {
@@ -90,12 +99,27 @@ impl Exchange {
         Exchange {
             mechanism,
             state: State::Initial,
+            claimed: None,
+            groups: Groups::default(),
         }
     }
 
     /// Returns the exchange's mechanism.
     pub fn mechanism(&self) -> Mechanism {
         self.mechanism
+    }
+
+    /// Returns the user that the client has named, if there is such a user. Other names are not
+    /// kept, because they may be mistyped passwords.
+    #[doc(hidden)]
+    pub fn claimed(&self) -> Option<&Principal> {
+        self.claimed.as_ref()
+    }
+
+    /// Returns the groups of the accepted token.
+    #[doc(hidden)]
+    pub fn groups(&self) -> &Groups {
+        &self.groups
     }
 
     /// Processes a client message. `random` seeds the SCRAM nonce and must be unpredictable.
@@ -112,12 +136,14 @@ impl Exchange {
         let state = std::mem::replace(&mut self.state, State::Finished);
         match (state, self.mechanism) {
             (State::Initial, Mechanism::Plain) => {
+                self.claimed = rules.plain.claimed(message).map(Principal::user);
                 let login = Login::of(rules.plain.judge(message)?);
                 Ok(Step::Done(Vec::new(), login))
             }
             (State::Initial, Mechanism::Scram(mechanism)) => {
                 let first = ClientFirst::read(message)?;
                 let account = users.find(mechanism, &first.user, first.by_token);
+                self.claimed = account.login.as_ref().map(|it| it.principal.clone());
                 let nonce = new_nonce(random);
                 let (server, challenge) =
                     ScramServer::begin(mechanism, first, account.credential, &nonce);
@@ -126,8 +152,11 @@ impl Exchange {
             }
             (State::Initial, Mechanism::OauthBearer) => {
                 let (token, user) = bearer::read(message)?;
-                match users.judge_token(token) {
-                    Ok(login) if user.is_none_or(|user| *user == *login.principal.name) => {
+                match users.judge_token_with_groups(token) {
+                    Ok((login, groups))
+                        if user.is_none_or(|user| *user == *login.principal.name) =>
+                    {
+                        self.groups = groups;
                         Ok(Step::Done(Vec::new(), login))
                     }
                     Ok(_) => Err(Refused::Message(

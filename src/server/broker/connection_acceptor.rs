@@ -36,7 +36,7 @@ use milena_api::affinity::ThreadLoads;
 use milena_api::authorization::Authorization;
 use milena_api::client_metrics::ClientMetrics;
 use milena_api::cold_read_limits::ColdReadLimits;
-use milena_api::connection::{Connection, IN_PROCESS};
+use milena_api::connection::Connection;
 use milena_api::controller_listener::GatewaySource;
 use milena_api::data_path::{DataLimits, DataPath};
 use milena_api::description_turns::DescriptionTurns;
@@ -64,6 +64,7 @@ use milena_quorum::metadata::GetPartitionChanges;
 use milena_quorum::raft::{ChangeMember, QuorumStatus};
 use milena_security::sasl::Rules;
 use milena_storage::ProducerMemory;
+use milena_telemetry::audit::AuditLog;
 use milena_telemetry::connection_metrics::ConnectionMetrics;
 use milena_telemetry::log_levels::LogLevels;
 use milena_telemetry::metrics::Metrics;
@@ -80,6 +81,7 @@ pub(super) struct AcceptorParts {
     pub(super) image: Arc<ArcSwap<Image>>,
     pub(super) facts: Arc<StaticConfig>,
     pub(super) authorization: Option<Arc<Authorization>>,
+    pub(super) audit: AuditLog,
     pub(super) quotas: Arc<ClientQuotas>,
     pub(super) client_metrics: Arc<ClientMetrics>,
     pub(super) controller: Recipient<ControllerRequest>,
@@ -210,6 +212,7 @@ pub(super) struct ConnectionAcceptor {
     siblings: Siblings,
     gateway: Rc<Gateway>,
     authenticators: BTreeMap<String, Rc<Authenticator>>,
+    audit: AuditLog,
     context: ConnectionContext,
     on_panic: OnPanic,
     faults: Option<NodeFaults>,
@@ -273,6 +276,7 @@ impl ConnectionAcceptor {
             siblings,
             gateway: Rc::new(gateway),
             authenticators,
+            audit: parts.audit,
             context: parts.context,
             on_panic: parts.on_panic,
             faults: parts.faults,
@@ -377,7 +381,8 @@ impl Handler<NewConnection> for ConnectionAcceptor {
                 return log::debug!("dropped the connection from {}: {error}", accepted.peer);
             }
         };
-        let connection = Rc::new(Connection::accepted(message.listener, accepted.peer));
+        let connection =
+            Rc::new(Connection::accepted(message.listener, accepted.peer).with_audit(&self.audit));
         let name = format!("connection of {}", accepted.peer);
         let faults = self.faults.clone().and_then(|node| {
             Some(ConnectionFaults::new(
@@ -402,8 +407,7 @@ impl Handler<InProcessConnection> for ConnectionAcceptor {
     type Result = ();
 
     fn handle(&mut self, entered: InProcessConnection, _: &mut Context<Self>) {
-        let connection = Connection::anonymous(IN_PROCESS, entered.identity.host);
-        connection.authenticate(entered.identity.principal);
+        let connection = Connection::in_process(entered.identity).with_audit(&self.audit);
         let name = "connection from inside the process".to_owned();
         let opening = Transport::Pipe(entered.pipe).into();
         let dispatcher = Dispatcher::new(Rc::clone(&self.gateway), connection);
@@ -445,9 +449,7 @@ impl ConnectionAcceptor {
     ) {
         let connection = Rc::clone(dispatcher.connection());
         let authenticator = self.authenticators.get(&*connection.listener).cloned();
-        let service = Authenticated::new(dispatcher, authenticator, move |entered| {
-            connection.log_in(&entered.login);
-        });
+        let service = Authenticated::new(dispatcher, authenticator, connection);
         service.resume(login);
         let watch = PanicWatch::new(name.clone(), Arc::clone(&self.on_panic));
         let siblings = Arc::clone(&self.siblings);
@@ -491,7 +493,7 @@ pub(super) fn opening(
             result.unwrap_or_else(|failure| Err(failure.to_string()))
         };
         let (transport, principal) = tls.accept_with(transport, &context, run).await?;
-        connection.authenticate(principal);
+        connection.accept_certificate(principal);
         Some(transport)
     }))
 }

@@ -71,6 +71,7 @@ pub(super) fn start(
             public_origin,
             base_path: base_path.unwrap_or_default(),
             trusted_proxies: config.trusted_proxies,
+            audit: parts.audit.clone(),
             is_read_only: config.is_read_only,
             requires_login: config.requires_login,
             is_https: config.https != Https::Off,

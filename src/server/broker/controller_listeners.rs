@@ -11,13 +11,13 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::connection_acceptor::AcceptorParts;
+use super::guards::Guards;
 use super::tls::Tls;
 use super::{Environment, StartError, World, connection_acceptor, jwks, listeners};
 use milena_actors::log_dir::setup::{ConfiguredDirectories, find_cluster};
 use milena_actors::runtime::compute_threads::ComputeThreads;
 use milena_actors::runtime::connection::ConnectionActor;
 use milena_actors::runtime::panic_watch::{OnPanic, PanicWatch};
-use milena_api::authorization::Authorization;
 use milena_api::connection::Connection;
 use milena_api::controller_listener::{ControllerDispatcher, GatewaySource};
 use milena_api::sasl::{Authenticated, Authenticator, ControllerUsers};
@@ -63,7 +63,7 @@ impl Cluster {
         config: &ServerConfig,
         environment: &Environment,
         world: &World,
-        authorization: &Option<Arc<Authorization>>,
+        guards: &Guards,
         tls: &Tls,
     ) -> Result<Option<Cluster>, StartError> {
         let world = &tls.to_controllers(world);
@@ -96,7 +96,7 @@ impl Cluster {
         if let Some(cluster) = &known {
             node.join(cluster.clone());
         }
-        let listening = listen(config, environment, world, &node, bound, authorization, tls);
+        let listening = listen(config, environment, world, &node, bound, guards, tls);
         let id = match known {
             Some(cluster) => cluster,
             None => {
@@ -188,7 +188,7 @@ fn listen(
     world: &World,
     node: &Arc<QuorumNode>,
     bound: Vec<Listener>,
-    authorization: &Option<Arc<Authorization>>,
+    guards: &Guards,
     tls: &Tls,
 ) -> Listening {
     let metrics = environment.metrics.clone();
@@ -205,13 +205,7 @@ fn listen(
     let quota = connection_acceptor::quota(config, &metrics);
     let on_panic: OnPanic = Arc::new(move |_| metrics.actor_panicked("connection"));
     let listeners = &config.listeners.controller;
-    let token_keys = jwks::begin(
-        &config.sasl,
-        listeners,
-        environment,
-        &world.outside,
-        &shutdown,
-    );
+    let token_keys = jwks::begin(config, listeners, environment, &world.outside, &shutdown);
     let gateway = watch::Sender::new(None);
     let accept = |(named, listener): (&ListenerConfig, Listener)| {
         let tls = tls.acceptor(&named.name);
@@ -232,13 +226,16 @@ fn listen(
         let context = context.clone();
         let on_panic = Arc::clone(&on_panic);
         let warnings = Arc::clone(&context.warnings);
-        let authorization = authorization.clone();
+        let authorization = guards.authorization.clone();
+        let audit = guards.audit.log.clone();
         let gateway = gateway.subscribe();
         let serve = move |accepted: Accepted| {
             let service = ControllerDispatcher {
                 node: Rc::new(SharedNode(Arc::clone(&node))),
                 clock,
-                connection: Rc::new(Connection::accepted_by_controller(accepted.peer)),
+                connection: Rc::new(
+                    Connection::accepted_by_controller(accepted.peer).with_audit(&audit),
+                ),
                 authorization: authorization.clone(),
                 gateway: gateway.clone(),
             };
@@ -279,9 +276,7 @@ fn serve(
     let inline = ComputeThreads::default();
     let opening =
         connection_acceptor::opening(tls, transport, Rc::clone(&connection), context, &inline);
-    let service = Authenticated::new(service, authenticator, move |entered| {
-        connection.log_in(&entered.login);
-    });
+    let service = Authenticated::new(service, authenticator, connection);
     ConnectionActor::new(
         opening,
         service,

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use milena_api::sasl::Authenticator;
 use milena_console::Login;
+use milena_security::identity::Groups;
 use milena_security::sasl::{self, ClientExchange, ClientLogin, Exchange, Mechanism, Step};
 use milena_wire::model::Timestamp;
 
@@ -27,28 +28,57 @@ struct Credential {
     expires_ms: Option<i64>,
     /// The token that extends a session of single sign-on.
     refresh_token: Option<String>,
+    /// The lifetime of the ID token, if the listener has accepted only that.
+    id_token_ms: Option<i64>,
 }
 
-/// Creates the login for a token that `listener` has accepted. With a refresh token, it is renewed
-/// after half of its remaining lifetime.
-pub(super) fn of_token(
-    listener: &str,
-    accepted: sasl::Login,
-    refresh_token: Option<String>,
-    now: Timestamp,
-) -> Login {
-    let renewable_until = accepted.expires_ms.filter(|_| refresh_token.is_some());
-    let credential = Credential {
-        listener: listener.to_owned(),
-        mechanism: Mechanism::OauthBearer.name().to_owned(),
-        expires_ms: accepted.expires_ms,
-        refresh_token,
-        ..Credential::default()
-    };
-    Login {
-        principal: accepted.principal,
-        credential: serde_json::to_vec(&credential).unwrap_or_default(),
-        renew_at: renewable_until.map(|expires_ms| Timestamp(now.0.midpoint(expires_ms))),
+/// What a provider's tokens have established.
+pub(super) struct SignOn {
+    pub(super) accepted: (sasl::Login, Groups),
+    pub(super) is_by_id_token: bool,
+}
+
+impl SignOn {
+    /// Returns the same identity for another lifetime of its ID token, if it comes from one.
+    pub(super) fn extending(login: &Login, now: Timestamp) -> Option<SignOn> {
+        let credential = serde_json::from_slice::<Credential>(&login.credential).ok()?;
+        let accepted = sasl::Login {
+            principal: login.principal.clone(),
+            by_token: false,
+            expires_ms: Some(now.0.saturating_add(credential.id_token_ms?)),
+        };
+        Some(SignOn {
+            accepted: (accepted, login.groups.clone()),
+            is_by_id_token: true,
+        })
+    }
+
+    /// Creates the login. With a refresh token, it is renewed after half of its remaining lifetime.
+    pub(super) fn into_login(
+        self,
+        listener: &str,
+        refresh_token: Option<String>,
+        now: Timestamp,
+    ) -> Login {
+        let (accepted, groups) = self.accepted;
+        let renewable_until = accepted.expires_ms.filter(|_| refresh_token.is_some());
+        let credential = Credential {
+            listener: listener.to_owned(),
+            mechanism: Mechanism::OauthBearer.name().to_owned(),
+            expires_ms: accepted.expires_ms,
+            refresh_token,
+            id_token_ms: accepted
+                .expires_ms
+                .filter(|_| self.is_by_id_token)
+                .map(|it| it.saturating_sub(now.0)),
+            ..Credential::default()
+        };
+        Login {
+            principal: accepted.principal,
+            groups,
+            credential: serde_json::to_vec(&credential).unwrap_or_default(),
+            renew_at: renewable_until.map(|expires_ms| Timestamp(now.0.midpoint(expires_ms))),
+        }
     }
 }
 
@@ -110,13 +140,16 @@ impl Credential {
     ) -> Option<Login> {
         // Read first, so that a password change during the exchange ends the session.
         self.stored_key = self.current_key(authenticator);
-        let login = if mechanism == Mechanism::OauthBearer {
-            let login = authenticator.users.judge_token(password).ok()?;
+        let (login, groups) = if mechanism == Mechanism::OauthBearer {
+            let (login, groups) = authenticator.users.judge_token_with_groups(password).ok()?;
             self.expires_ms = login.expires_ms;
-            login
+            (login, groups)
         } else {
             let client = ClientLogin::new(mechanism, &self.user, password, self.by_token);
-            exchange(authenticator, mechanism, &client)?
+            (
+                exchange(authenticator, mechanism, &client)?,
+                Groups::default(),
+            )
         };
         // Without a key, the deletion of a SCRAM user could not be detected.
         if matches!(mechanism, Mechanism::Scram(_)) && self.stored_key.is_none() {
@@ -124,6 +157,7 @@ impl Credential {
         }
         Some(Login {
             principal: login.principal,
+            groups,
             credential: serde_json::to_vec(&self).ok()?,
             renew_at: None,
         })

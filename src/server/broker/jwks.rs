@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use super::Environment;
 use milena_api::sasl::TokenKeys;
-use milena_config::{JwksSource, Listener as ListenerConfig, SaslConfig};
+use milena_config::{JwksSource, Listener as ListenerConfig, ServerConfig};
 use milena_net::http_client::HttpClient;
 use milena_net::{Network, Shutdown};
 use milena_security::redaction::redact_url;
@@ -28,7 +28,7 @@ const FILE_BYTES_MAX: usize = 1 << 20;
 
 /// Starts fetching, until `shutdown`, the keys of those `listeners` that accept tokens.
 pub(super) fn begin(
-    config: &SaslConfig,
+    config: &ServerConfig,
     listeners: &[ListenerConfig],
     environment: &Environment,
     network: &Arc<dyn Network>,
@@ -36,10 +36,13 @@ pub(super) fn begin(
 ) -> BTreeMap<String, Arc<TokenKeys>> {
     let mut all = BTreeMap::new();
     for listener in listeners {
-        let Some((rules, source)) = config.bearers.get(&listener.name) else {
+        let Some((rules, source)) = config.sasl.bearers.get(&listener.name) else {
             continue;
         };
-        let keys = Arc::new(TokenKeys::new(rules.clone()));
+        let keys = Arc::new(TokenKeys::new(
+            rules.clone(),
+            config.claim_rules(&listener.name),
+        ));
         all.insert(listener.name.clone(), Arc::clone(&keys));
         let Some(source) = source else { continue };
         let fetcher = Fetcher {

@@ -19,6 +19,7 @@ use super::connection_acceptor::{self, AcceptorParts};
 use super::data_threads::DataThreads;
 use super::directories::DirectoryServices;
 use super::disks::Disks;
+use super::guards::Guards;
 use super::http_server::Sites;
 use super::listeners::Listeners;
 use super::quorum::Quorum;
@@ -43,7 +44,6 @@ use milena_actors::runtime::probe::{self, Point};
 use milena_actors::schema_log::SchemaLog;
 use milena_actors::transactions::router::TransactionRouter;
 use milena_api::alter_replica_log_dirs::replica_here;
-use milena_api::authorization::Authorization;
 use milena_api::client_metrics::ClientMetrics;
 use milena_api::cold_read_limits::ColdReadLimits;
 use milena_api::gateway::{ShareDelivery, ShareStateAccess, StaticConfig};
@@ -64,7 +64,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// All components of a running broker.
 pub(super) struct Running {
     pub(super) image: Arc<ArcSwap<Image>>,
-    pub(super) authorization: Option<Arc<Authorization>>,
+    pub(super) guards: Guards,
     pub(super) client_metrics: Arc<ClientMetrics>,
     pub(super) shutdown: Shutdown,
     pub(super) quota: ConnectionQuota,
@@ -292,7 +292,8 @@ impl Running {
                 config.node.id,
                 config.tables(),
             )),
-            authorization: self.authorization.clone(),
+            authorization: self.guards.authorization.clone(),
+            audit: self.guards.audit.log.clone(),
             quotas: Arc::new(
                 ClientQuotas::new(&config.tables()).with_metrics(metrics.quotas.clone()),
             ),
@@ -413,6 +414,7 @@ impl Running {
         }
         self.threads.end().await;
         self.disks.end_threads().await;
+        self.guards.audit.stop().await;
         if !self.threads.are_threads() {
             return;
         }

@@ -13,7 +13,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use super::commands::Command;
 use super::errors::{AddListenerError, ConnectError, Fatal, StopError};
-use super::in_process::InProcess;
+use super::in_process::{InProcess, local_identity};
 use super::listener_addresses::ListenerAddresses;
 use super::partition::{PartitionContext, PartitionHandle};
 use super::stop_result::StopResultReceiver;
@@ -131,7 +131,7 @@ impl BrokerHandle {
     /// # Errors
     /// The same as for [`BrokerHandle::connect`].
     pub fn connect_as(&self, principal: Principal) -> Result<DuplexStream, ConnectError> {
-        self.in_process.pipe(principal.into())
+        self.in_process.pipe(local_identity(principal))
     }
 
     /// Returns a Kafka client that reaches this broker without a socket, for example
@@ -158,7 +158,7 @@ impl BrokerHandle {
         principal: Principal,
         settings: &[(&str, &str)],
     ) -> Result<Client, ClientError> {
-        self.in_process.client(principal.into(), settings)
+        self.in_process.client(local_identity(principal), settings)
     }
 
     /// Returns a handle for appending to and reading from a partition without a connection. The

@@ -24,6 +24,7 @@ use milena_net::{
     Connecting, ConnectionQuota, ConnectionSlot, NetError, Network, Shutdown, Transport,
 };
 use milena_security::Principal;
+use milena_security::identity::{Groups, Identity};
 use milena_wire::model::BrokerId;
 
 /// The bootstrap address of in-process clients.
@@ -31,20 +32,12 @@ const BOOTSTRAP_SERVER: &str = "in-process:9092";
 /// The buffer size of an in-process connection, per direction.
 const PIPE_BYTES: usize = 256 << 10;
 
-/// The principal and the host that ACLs match for an in-process client.
-#[derive(Clone)]
-pub(crate) struct Identity {
-    pub(crate) principal: Principal,
-    /// The browser's address for the web console, and otherwise [`IN_PROCESS`].
-    pub(crate) host: Arc<str>,
-}
-
-impl From<Principal> for Identity {
-    fn from(principal: Principal) -> Identity {
-        Identity {
-            principal,
-            host: IN_PROCESS.into(),
-        }
+/// Returns the identity of a client of the host program.
+pub(crate) fn local_identity(principal: Principal) -> Identity {
+    Identity {
+        principal,
+        groups: Groups::default(),
+        host: IN_PROCESS.into(),
     }
 }
 
@@ -164,15 +157,14 @@ async fn switch_principal(
     identity: Identity,
     has_authorizer: bool,
 ) -> io::Result<Transport> {
-    let Identity { principal, host } = identity;
     let mut transport = connecting.await?;
-    match impersonate(&mut transport, &principal, &host).await {
+    match impersonate(&mut transport, &identity).await {
         Ok(()) => Ok(transport),
         // Without an authorizer the node has no more permissions than any other principal.
         Err(ImpersonationError::Unsupported) if !has_authorizer => Ok(transport),
         Err(error) => Err(io::Error::new(
             io::ErrorKind::PermissionDenied,
-            format!("cannot act as {principal}: {error}"),
+            format!("cannot act as {}: {error}", identity.principal),
         )),
     }
 }
@@ -204,8 +196,11 @@ mod tests {
         let response = [&[0, 0, 0, 6, 0, 0, 0, 0][..], &code.code().to_be_bytes()].concat();
         theirs.write_all(&response).await.unwrap();
         let connecting = Box::pin(std::future::ready(Ok(Transport::Pipe(ours))));
-        let switched =
-            switch_principal(connecting, Principal::user("alice").into(), has_authorizer);
+        let switched = switch_principal(
+            connecting,
+            local_identity(Principal::user("alice")),
+            has_authorizer,
+        );
         switched.await.is_ok()
     }
 

@@ -2,10 +2,8 @@
 //!
 //! Invariant: every data path limit without a Kafka equivalent is configured here.
 
-use super::entry::{boolean, int, list, long, password, string};
+use super::entry::{MILENA_SPECIFIC, boolean, int, list, long, password, string};
 use crate::config_key::ConfigKey;
-
-const MILENA_SPECIFIC: &str = "Specific to Milena.";
 
 pub(super) const KEYS: &[ConfigKey] = &[
     int("milena.data.threads", "0")

@@ -5,6 +5,8 @@
 
 use crate::config_key::{Allowed, ConfigKey, ConfigType, UpdateMode};
 
+/// For keys that Kafka does not have.
+pub(super) const MILENA_SPECIFIC: &str = "Specific to Milena.";
 /// For keys that name a plug-in class.
 pub(super) const NO_CLASSES: &str = "Java classes cannot be loaded; leave this key unset.";
 /// For unsupported OAUTHBEARER login keys.

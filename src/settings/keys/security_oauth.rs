@@ -2,7 +2,7 @@
 //!
 //! Listeners validate tokens, and nodes request them with the client credentials grant. Assertions are not supported.
 
-use super::entry::{NO_OAUTH, boolean, int, list, long, password, string, unset};
+use super::entry::{MILENA_SPECIFIC, NO_OAUTH, boolean, int, list, long, password, string, unset};
 use crate::config_key::{ConfigKey, ConfigType};
 
 pub(super) const KEYS: &[ConfigKey] = &[
@@ -33,6 +33,12 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .doc("The name of the claim that contains a token's scope."),
     string("sasl.oauthbearer.sub.claim.name", "sub")
         .doc("The name of the claim that contains the user name. Change it if the issuer does not put the user name in `sub`."),
+    list("milena.oauth.required.claims", "")
+        .doc("The claims that every token must have, as `CLAIM=VALUE`, comma-separated, such as `hd=example.com,email_verified=true`. It can be set for one listener.")
+        .deviates(MILENA_SPECIFIC),
+    unset("milena.oauth.groups.claim", ConfigType::String)
+        .doc("The claim whose values ACLs for `Group:NAME` match, such as `groups` or `realm_access.roles`. It can be set for one listener.")
+        .deviates(MILENA_SPECIFIC),
     unset("sasl.oauthbearer.scope", ConfigType::String)
         .doc("The scope of this node's token request."),
     unset(

@@ -85,6 +85,9 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .at_least(1)
         .doc("For tests: overrides `segment.bytes`, and may be below its minimum. DescribeConfigs returns this key only if it is set.")
         .deviates("Must be at least 1; Kafka accepts any number."),
+    unset("milena.deletion.protection", ConfigType::Boolean)
+        .doc("Whether DeleteTopics and DeleteRecords are refused for this topic. Retention and compaction continue. DescribeConfigs returns this key only if it is set.")
+        .deviates("Kafka does not have this key."),
     list("leader.replication.throttled.replicas", "")
         .doc("The replicas to which `leader.replication.throttled.rate` applies: `partition:broker`, comma-separated, or `*` for all."),
     long("local.retention.bytes", "-2")

@@ -3,6 +3,7 @@
 //! They travel as JSON, so that a release can add fields. The broker builds the messages, so a
 //! client can also show problems of a kind that it does not know.
 
+mod access;
 mod kind;
 mod problem;
 
@@ -11,6 +12,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::access::{AccessAnswer, AccessQuestion};
 pub use self::kind::Kind;
 pub use self::problem::{Problem, Severity};
 use super::{BrokerId, Timestamp};
@@ -35,6 +37,8 @@ pub enum StatusRequest {
     StartScrub(Vec<String>),
     /// Returns the [`ScrubStatus`].
     ScrubStatus,
+    /// Returns the [`AccessAnswer`].
+    ExplainAccess(AccessQuestion),
 }
 
 /// The progress of the scrub that an operator has last requested from a broker.

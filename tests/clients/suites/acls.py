@@ -131,6 +131,20 @@ with check("a regex subscriber of the consumer protocol is assigned a topic once
         wait_for_topics({"late-1", "late-2"})
     subscriber.close()
 
+with check("a range allows and denies the addresses of its family, and a malformed one is rejected"):
+    ranges = {"127.0.0.0/8": True, "127.0.0.9/24": True, "127.0.0.1/32": True, "0.0.0.0/0": True, "127.0.0.2/31": False, "::/0": False}
+    applied(admin.create_topics([NewTopic(f"{kind}-{index}", 1) for kind in ("allowed", "denied") for index in range(len(ranges))]))
+    for index, (host, matches) in enumerate(ranges.items()):
+        grant(ResourceType.TOPIC, f"allowed-{index}", AclOperation.WRITE, host=host)
+        grant(ResourceType.TOPIC, f"denied-{index}", AclOperation.WRITE)
+        grant(ResourceType.TOPIC, f"denied-{index}", AclOperation.WRITE, host=host, permission=AclPermissionType.DENY)
+        outcomes = [None, KafkaError.TOPIC_AUTHORIZATION_FAILED]
+        equal([send(f"allowed-{index}"), send(f"denied-{index}")], outcomes if matches else outcomes[::-1], host)
+    for host in ("127.0.0.0/33", "::/129", "10.0.0/8", "localhost/8", "::ffff:10.0.0.0/104"):
+        binding = AclBinding(ResourceType.TOPIC, "t", ResourcePatternType.LITERAL, ME, host, AclOperation.READ, AclPermissionType.DENY)
+        error = admin.create_acls([binding])[binding].exception(30)
+        equal(error and error.args[0].code(), KafkaError.INVALID_REQUEST, host)
+
 with check("Kafka's Java clients get the same authorization errors"):
     told = tool(TOOLS + "ConsoleProducer", "--topic", "hidden", "--sync", stdin="v\n", status=None)
     has(told, "TopicAuthorizationException")

@@ -110,6 +110,12 @@ def is_signed_in(site: Site) -> bool:
         return "/login" not in tab.url
 
 
+def await_event(node: harness.Milena, **fields: object) -> None:
+    """Wait for a line of the audit log, which is on standard error."""
+    wait_until(f"the audit log has {fields}",
+               lambda: any(fields.items() <= json.loads(it).items() for it in node.output().splitlines() if it.startswith("{") and it.endswith("}")))
+
+
 def single_sign_on(site: Site, node: harness.Milena) -> None:
     with check("single sign-on: the user returns to the page, with the token's principal and its ACLs"):
         for user, outcome in [("dave", "Not authorized"), ("carol", "Topic created")]:
@@ -128,15 +134,21 @@ def single_sign_on(site: Site, node: harness.Milena) -> None:
         site.submit("Save", user="a b", password="hush")
         site.submit("Sign out")
         site.fits("login")
-        for line in ['User:dave at 127.0.0.1 requested /topics/create topic=orders configs="retention.ms=86400000": Not authorized',
-                     "User:carol at 127.0.0.1 requested /topic/configs/edit topic=orders config=retention.ms from=86400000 to=172800000: applied",
-                     "/topic/produce topic=orders partition=0 offset=0: applied", '/users/set user="a b"', "User:carol signed out"]:
-            wait_until(f"the log has {line}", lambda line=line: line in node.output())
+        for event in [{"principal": "User:dave", "address": "127.0.0.1", "request": "/topics/create", "outcome": "denied",
+                       "details": {"topic": "orders", "configs": "retention.ms=86400000"}},
+                      {"principal": "User:carol", "request": "/topic/configs/edit", "outcome": "success",
+                       "details": {"topic": "orders", "config": "retention.ms", "from": "86400000", "to": "172800000"}},
+                      {"request": "/topic/produce", "details": {"topic": "orders", "partition": "0", "offset": "0"}},
+                      {"principal": "User:carol", "request": "AlterUserScramCredentials", "resource": "User:a b"},
+                      {"principal": "User:carol", "request": "Logout"}]:
+            await_event(node, **event)
         true("hush" not in node.output() and "eyJ" not in node.output(), "the log contains a secret")
     with check("single sign-on: wrong tokens and a refusal start no session"):
         for token, claims, message in [("id", {"nonce": "other"}, "another sign-in"), ("id", {"azp": "other"}, "another sign-in"),
                                        ("id", {"aud": "other"}, "another audience"), ("id", {"iss": "other"}, "another issuer"),
-                                       ("id", {"exp": 1}, "has expired"), ("access", {"aud": "other"}, "access token (the token is for another audience)")]:
+                                       ("id", {"exp": 1}, "has expired"), ("access", {"aud": "other"}, "access token (the token is for another audience)"),
+                                       ("access", {"iss": "https://sts.windows.net/tenant/"}, "requestedAccessTokenVersion"),
+                                       ("access", {"hd": "other.org"}, "milena.oauth.required.claims")]:
             with patch.object(Provider, f"{token}_claims", claims):
                 sign_on(site, "carol", message)
             equal(site.page.context.cookies(), [], f"cookies after {claims}")
@@ -161,6 +173,19 @@ def single_sign_on(site: Site, node: harness.Milena) -> None:
         wait_until("the renewal is rejected", lambda: Provider.grants.clear() or "invalid_grant" in node.output())
         true(not is_signed_in(site), "the session continues")
         site.page.wait_for_url("**/login?*")
+    with (check("single sign-on: with opaque access tokens, a renewal without an ID token keeps the user and the groups"),
+          patch.object(Provider, "is_opaque", True), patch.object(Provider, "renewals", 0),
+          patch.object(Provider, "id_claims", {"aud": [CLIENT_ID, "kafka"], "azp": CLIENT_ID, "sub": "erin", "groups": ["admins"]})):
+        sign_on(site, "dave", "erin")
+        expiry = time.time() + Provider.token_seconds
+        wait_until("the ID token has expired", lambda: Provider.renewals >= 2 and time.time() > expiry)
+        site.follow("Create topic")
+        site.submit("Create topic", topic="by-group")
+        site.shows("Topic created")
+    with (check("single sign-on: an ID token does not replace an access token with too many groups"),
+          patch.object(Provider, "access_claims", {"groups": list(map(str, range(257)))}),
+          patch.object(Provider, "id_claims", {"aud": [CLIENT_ID, "kafka"], "azp": CLIENT_ID})):
+        sign_on(site, "carol", "more than 256 groups")
     with check("single sign-on: without the provider, a session ends with its token"):
         sign_on(site, "carol", "carol")
         Provider.is_down = True
@@ -179,7 +204,8 @@ def shared_console(browser: Browser) -> None:
     node, port = start(
         "shared", *LOGIN, "listener.name.plaintext.sasl.enabled.mechanisms=PLAIN,OAUTHBEARER", "sasl.oauthbearer.expected.audience=kafka",
         f"sasl.oauthbearer.jwks.endpoint.url={Provider.url}/keys", f"sasl.oauthbearer.expected.issuer={Provider.url}",
-        "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users=User:alice;User:carol",
+        "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users=User:alice;User:carol;Group:admins",
+        "milena.oauth.required.claims=hd=example.com", "milena.oauth.groups.claim=groups",
         f"milena.console.url={url}", "milena.console.trusted.proxies=127.0.0.1", "milena.console.oidc.parameters=prompt=consent",
         f"milena.console.oidc.client.id={CLIENT_ID}", f"milena.console.oidc.client.secret={CLIENT_SECRET}")
     subprocess.run(["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-keyout", "nginx.key", "-out", "nginx.crt",
@@ -190,7 +216,7 @@ def shared_console(browser: Browser) -> None:
     with check("behind nginx: wrong passwords lock out only that user at that address"):
         true(429 in [log_in_from("127.0.0.2", front, "alice", "wrong") for _ in range(10)], "no attempt was throttled")
         equal([log_in_from("127.0.0.2", front, "bob", "secret"), log_in_from("127.0.0.3", front, "alice", "secret")], [303, 303])
-        wait_until("the log has the browser's address", lambda: "User:alice signed in from 127.0.0.3" in node.output())
+        await_event(node, principal="User:alice", address="127.0.0.3", request="Login", outcome="success")
         site.sign_in("alice", "secret")
         equal(site.page.url, f"{url}/")
     single_sign_on(site, node)

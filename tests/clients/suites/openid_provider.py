@@ -21,6 +21,8 @@ class Provider(Issuer):
     token_seconds = 600
     is_down = False
     renewals = 0
+    # Whether access tokens are not JWTs, and renewals have no ID token.
+    is_opaque = False
     # Claims that replace the correct ones.
     id_claims: dict[str, Any] = {}
     access_claims: dict[str, Any] = {}
@@ -73,6 +75,8 @@ class Provider(Issuer):
         Provider.renewals += is_renewal
         claims = {"id_token": {"aud": CLIENT_ID, "nonce": request["nonce"], "sub": "pairwise", **self.id_claims},
                   "access_token": self.access_claims}
-        tokens = {name: self.token(next(iter(self.keys)), request["user"], self.token_seconds, **{"iss": self.url, **more})[0]
+        tokens = {name: self.token(next(iter(self.keys)), request["user"], self.token_seconds, **{"iss": self.url, "hd": "example.com", **more})[0]
                   for name, more in claims.items()}
+        if self.is_opaque:
+            tokens = {**({} if is_renewal else tokens), "access_token": secrets.token_urlsafe()}
         self.respond(200, {**tokens, "token_type": "Bearer", "refresh_token": self.grant(request)})

@@ -123,7 +123,9 @@ for step, (number, binary) in enumerate(STEPS, 1):
     with check(f"step {step}: that continues after node {number} is {'upgraded' if binary == NEW else 'rolled back'}"):
         replace(number, binary)
 with check("that continues at the highest feature levels"):
-    milena(ALL, "features", "upgrade", "--feature=milena.metadata.version=4", "--feature=share.version=2", "--feature=streams.version=1")
+    rule = ("configs", "--alter", "--broker-defaults", "--add-config", "milena.topic.policy.partitions.max=100")
+    true("milena.metadata.version=5" in milena(ALL, *rule, status=1).text, "a rule is refused without naming its level")
+    milena(ALL, "features", "upgrade", "--feature=milena.metadata.version=5", "--feature=share.version=2", "--feature=streams.version=1")
     await_progress()
 ending.set()
 writer.join(120)

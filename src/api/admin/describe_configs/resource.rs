@@ -7,6 +7,7 @@ use crate::admin::config_resource::{ResourceType, own_broker_id};
 use crate::errors::ApiError;
 use crate::gateway::Gateway;
 use crate::request_context::{Operation, RequestContext, Resource, authorize};
+use milena_metadata::access_rules::group_of_key;
 use milena_metadata::listener_keys::LISTENER_PREFIX;
 use milena_metadata::{
     ConfigLayers, ConfigSource, ConfigSynonym, ConfigValues, Image, ResourceKind,
@@ -173,7 +174,7 @@ fn describe_broker(
         match (tables.broker_key(name), tables.listener_key(name)) {
             (Some(key), _) => describe(key),
             (None, Some(key)) => for_listener(name, &layers, describe(key)),
-            (None, None) => unknown_key(name),
+            (None, None) => other_key(image, name),
         }
     }));
     Ok(entries)
@@ -208,7 +209,7 @@ fn describe_all_brokers(gateway: &Gateway, image: &Image) -> Vec<Described> {
         .iter()
         .map(
             |(name, value)| match gateway.config.tables.broker_key(name) {
-                None => unknown_key(name),
+                None => other_key(image, name),
                 Some(key) => {
                     let synonym = ConfigSynonym {
                         name: key.name,
@@ -316,6 +317,29 @@ fn described(
         config_type: key.config_type.wire(),
         synonyms: synonyms.into_iter().map(Synonym::from).collect(),
         documentation: key.documentation,
+    }
+}
+
+/// Describes a key that is in no table: the members of a group, or else an unknown one.
+fn other_key(image: &Image, name: &str) -> Described {
+    let defaults = group_of_key(name).and(image.config(ResourceKind::Broker, ""));
+    let Some(members) = defaults.and_then(|it| it.get(name)) else {
+        return unknown_key(name);
+    };
+    let source = ConfigSource::DynamicDefaultBroker;
+    let synonym = Synonym {
+        name: name.to_owned().into(),
+        value: members.clone(),
+        source,
+    };
+    Described {
+        value: Some(members.clone()),
+        read_only: false,
+        sensitive: false,
+        source: source.wire(),
+        synonyms: vec![synonym],
+        documentation: "The members of a group that ACLs can name.",
+        ..unknown_key(name)
     }
 }
 

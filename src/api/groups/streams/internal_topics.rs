@@ -4,6 +4,7 @@
 //! failure is added to the MISSING_INTERNAL_TOPICS status, and the next heartbeat tries again.
 
 use crate::admin::create_topics;
+use crate::audit::PendingRequest;
 use crate::gateway::Gateway;
 use crate::request_context::{Operation, RequestContext, Resource, authorize, authorize_quietly};
 use milena_coordination::group::streams::messages::{HeartbeatReply, StatusCode};
@@ -65,7 +66,9 @@ async fn create(
         topics: topics.iter().map(creatable).collect(),
         timeout_ms: timeout_ms,
     });
+    let pending = PendingRequest::begin(&request, Some(gateway), context);
     let response = create_topics::handle(gateway, request, CREATE_TOPICS_VERSION, context).await;
+    pending.finish(&response);
     let errors = response.topics.into_iter().filter_map(|topic| {
         let code = ErrorCode::from_code(topic.error_code)?;
         // Another member may have created the topic, and one that timed out may still appear.

@@ -23,10 +23,13 @@ impl Fixture {
     fn by(&self, user: &str, by_token: bool) -> Fixture {
         let mut fixture = self.through("PLAINTEXT");
         let connection = Connection::anonymous("PLAINTEXT", "127.0.0.1");
-        connection.log_in(&Login {
-            by_token,
-            ..Login::of(user.to_owned())
-        });
+        connection.log_in(
+            &Login {
+                by_token,
+                ..Login::of(user.to_owned())
+            },
+            milena_security::identity::Groups::NONE,
+        );
         fixture.connection = Rc::new(connection);
         fixture
     }

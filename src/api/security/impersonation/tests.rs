@@ -84,7 +84,7 @@ impl Client {
     }
 
     fn impersonate_at(&self, user: &str, host: &str) -> Result<(), ErrorCode> {
-        self.send_raw(encode(&Principal::user(user), host).unwrap().slice(4..))
+        self.send_raw(encode(&identity(user, host)).unwrap().slice(4..))
     }
 
     fn topics(&self) -> Vec<String> {
@@ -161,12 +161,26 @@ fn impersonating_a_super_user_adds_no_permission() {
     assert_eq!(without_authorizer.create_token(), not_allowed);
 }
 
+fn identity(user: &str, host: &str) -> Identity {
+    Identity {
+        principal: Principal::user(user),
+        groups: Default::default(),
+        host: host.into(),
+    }
+}
+
+#[test]
+fn the_groups_of_a_token_are_relayed() {
+    let mut alice = identity("alice", "::1");
+    alice.groups = ["ops", "/sales/admin"].into_iter().collect();
+    let head = milena_wire::protocol::parse_request(encode(&alice).unwrap().slice(4..)).unwrap();
+    assert_eq!(decode(&head.body), Some(alice));
+}
+
 #[test]
 fn a_malformed_principal_is_rejected() {
     let client = Client::of(&broker().with_acls("root"));
-    let frame = encode(&Principal::user("alice"), IN_PROCESS)
-        .unwrap()
-        .slice(4..);
+    let frame = encode(&identity("alice", IN_PROCESS)).unwrap().slice(4..);
     let truncated = (8..frame.len()).map(|length| frame.slice(..length));
     let extended = Bytes::from([&frame[..], b"x"].concat());
     for frame in truncated.chain([extended]) {
@@ -187,7 +201,7 @@ async fn a_broker_that_does_not_know_the_request_is_recognized() {
         theirs.write_all(&response).await.unwrap();
     };
     let mut transport = Transport::Pipe(ours);
-    let alice = Principal::user("alice");
-    let (result, ()) = tokio::join!(impersonate(&mut transport, &alice, IN_PROCESS), old_broker);
+    let alice = identity("alice", IN_PROCESS);
+    let (result, ()) = tokio::join!(impersonate(&mut transport, &alice), old_broker);
     assert!(matches!(result, Err(ImpersonationError::Unsupported)));
 }

@@ -68,6 +68,13 @@ impl Permissions {
         })
     }
 
+    /// Whether the member was checked with the permissions that it has now. A new login can change
+    /// them.
+    pub(super) fn has_access(&self, id: &str, access: &TopicAccess) -> bool {
+        let checked = self.members.get(id);
+        checked.is_some_and(|it| it.access.0.version() == access.0.version())
+    }
+
     /// The member's hidden topics as last checked; `None` if there are none.
     pub(super) fn hidden(&self, id: &str) -> Option<&Hidden> {
         self.members.get(id)?.hidden.as_ref()

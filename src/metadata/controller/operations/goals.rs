@@ -13,6 +13,7 @@ use crate::controller::requested_elections::validate_preferred_election;
 use crate::image::{BrokerImage, Image, PartitionImage, TopicImage};
 use crate::records::PlannedMove;
 use crate::refusal::Refusal;
+use crate::topic_policy::REPLICATION_FACTOR;
 use milena_wire::model::operations::{BrokerChange, ClusterRebalancePlan, Goal, ListedMove, Load};
 use milena_wire::model::{BrokerId, TopicId};
 
@@ -127,6 +128,22 @@ impl Planner<'_, '_> {
             return Err(Refusal::InvalidReplicationFactor(format!(
                 "The replication factor must be between 1 and the number of brokers, {registered}."
             )));
+        }
+        let policy = self.topic_policy();
+        let all = self.image().topics.values();
+        let listed = topics
+            .into_iter()
+            .flatten()
+            .filter_map(|it| self.image().topic(it));
+        for topic in listed.chain(all.filter(|_| topics.is_none())) {
+            let before = topic
+                .partitions
+                .first()
+                .map(PartitionImage::replication_factor);
+            // Without a list of topics, the factor is only raised.
+            if topics.is_some() || before < Some(factor) {
+                policy.check_count(&topic.name, REPLICATION_FACTOR, before, factor)?;
+            }
         }
         let mut distinct = BTreeSet::new();
         for name in topics.unwrap_or_default() {

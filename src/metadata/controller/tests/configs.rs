@@ -3,7 +3,7 @@ use super::*;
 type Change<'a> = (&'a str, Operation, Option<&'a str>);
 type Case<'a> = (&'a str, &'a [Change<'a>], fn(String) -> Refusal, &'a str);
 
-fn alter(
+pub(super) fn alter(
     cluster: &mut Cluster,
     on: &ConfigResource,
     replace: bool,

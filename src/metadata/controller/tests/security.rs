@@ -139,3 +139,51 @@ fn a_snapshot_includes_security_records() {
     let again = Image::of_records(&image.to_records());
     assert_eq!(again.security, image.security);
 }
+
+fn set_level(cluster: &mut Cluster, level: i16, upgrade_type: UpgradeType) -> bool {
+    let feature = RECORDS_VERSION.to_owned();
+    let updates = vec![FeatureUpdate {
+        feature,
+        level,
+        upgrade_type,
+    }];
+    cluster.submit(Request::UpdateFeatures {
+        updates,
+        validate_only: false,
+    }) == Reply::UpdateFeatures(Ok(()))
+}
+
+fn requires_and_keeps_level_five(add: impl Fn(&mut Cluster) -> bool) {
+    let cluster = &mut at_level(5, 2);
+    cluster.topic(topic("letters", 1, 1));
+    assert!(set_level(cluster, 4, UpgradeType::SafeDowngrade) && !add(cluster));
+    assert!(set_level(cluster, 5, UpgradeType::Upgrade) && add(cluster));
+    assert!(!set_level(cluster, 4, UpgradeType::UnsafeDowngrade));
+}
+
+#[test]
+fn rules_that_older_nodes_ignore_require_feature_level_five_and_keep_it() {
+    for (principal, host) in [("User:alice", "10.0.0.0/8"), ("Group:ops", "*")] {
+        let acls = vec![Acl {
+            principal: principal.to_owned(),
+            host: host.to_owned(),
+            ..acl(AclPattern::Literal("letters".to_owned()))
+        }];
+        let request = Request::CreateAcls { acls };
+        requires_and_keeps_level_five(|it| {
+            it.submit(request.clone()) == Reply::CreateAcls(vec![Ok(())])
+        });
+    }
+    let defaults = resource(ResourceKind::Broker, "");
+    let letters = resource(ResourceKind::Topic, "letters");
+    for (resource, key, value) in [
+        (&defaults, "milena.acl.group.ops", "User:alice"),
+        (&defaults, "milena.topic.policy.partitions.max", "3"),
+        (&letters, "milena.deletion.protection", "true"),
+    ] {
+        let changes = [(key, Operation::Set, Some(value))];
+        requires_and_keeps_level_five(|it| {
+            super::configs::alter(it, resource, false, &changes).is_ok()
+        });
+    }
+}

@@ -8,7 +8,7 @@ use arc_swap::ArcSwap;
 use super::openid::OpenIdProvider;
 use crate::broker::connection_acceptor::{AcceptorParts, authenticators};
 use crate::broker::http_logins::Logins;
-use crate::embedding::{Identity, InProcess};
+use crate::embedding::InProcess;
 use crate::monitoring::{ClusterReports, Query, Report, Reporter};
 use milena_actors::partition::settings::SettingsSource;
 use milena_actors::runtime::clock::Clock;
@@ -21,7 +21,7 @@ use milena_console::{
 };
 use milena_metadata::{Image, TopicImage};
 use milena_net::connector::Random;
-use milena_security::acl::{AclOperation, Action, ResourceType};
+use milena_security::acl::{AclOperation, ResourceType};
 use milena_wire::CollectTree as _;
 use milena_wire::model::health::ClusterHealth;
 use milena_wire::model::{BrokerId, Timestamp, TopicPartition};
@@ -94,11 +94,7 @@ impl Host for BrokerHost {
     }
 
     fn client(&self, caller: &Caller) -> Result<Client, ClientError> {
-        let identity = Identity {
-            principal: caller.principal.clone(),
-            host: caller.address.to_string().into(),
-        };
-        self.in_process.client(identity, CLIENT_SETTINGS)
+        self.in_process.client(caller.identity(), CLIENT_SETTINGS)
     }
 
     fn permits(
@@ -109,14 +105,9 @@ impl Host for BrokerHost {
         name: &str,
     ) -> bool {
         self.authorization.as_ref().is_none_or(|authorization| {
-            let action = Action {
-                principal: &caller.principal,
-                host: &caller.address.to_string(),
-                operation,
-                resource,
-                name,
-            };
-            authorization.allows(&action, "Console", DenialLogging::Silent)
+            let identity = caller.identity();
+            let action = identity.action(operation, resource, name);
+            authorization.allows(&action, &identity.groups, "Console", DenialLogging::Silent)
         })
     }
 

@@ -10,7 +10,7 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
 use crate::broker::connection_acceptor::AcceptorParts;
-use crate::broker::http_logins;
+use crate::broker::http_logins::{self, SignOn};
 use crate::broker::jwks::MISSED_PAUSE;
 use milena_actors::runtime::clock::Clock;
 use milena_api::sasl::TokenKeys;
@@ -22,7 +22,7 @@ use milena_net::http::StatusCode;
 use milena_net::http_client::HttpClient;
 use milena_security::redaction::redact_url;
 use milena_security::sasl::openid::{Attempt, Grant, OpenIdClient, Provider, Tokens};
-use milena_security::sasl::{self, Denied, token_error_code};
+use milena_security::sasl::{Denied, token_error_code};
 
 /// How long the discovery document, or the failure to fetch it, is reused. Callers who have not
 /// signed in can cause that request.
@@ -116,62 +116,96 @@ impl OpenIdProvider {
     }
 
     /// Repeats a validation while the token's key is unknown, for up to [`KEY_WAIT`].
-    async fn validate(
-        &self,
-        check: impl Fn(i64) -> Result<sasl::Login, Denied>,
-    ) -> Result<sasl::Login, String> {
+    async fn validate<T>(&self, check: impl Fn(i64) -> Result<T, Denied>) -> Result<T, Denied> {
         let deadline = Instant::now() + KEY_WAIT;
         loop {
             match check(self.clock.wall().0) {
                 Err(Denied::UnknownKey) if Instant::now() < deadline => {
                     sleep(KEY_POLL_INTERVAL).await
                 }
-                result => return result.map_err(explain),
+                result => return result,
             }
         }
     }
 
     /// Logs in with the access token. Some providers issue access tokens that only they can read,
-    /// so the ID token is the alternative.
-    async fn log_in(&self, tokens: Tokens) -> Result<Login, SignOnError> {
+    /// so the ID token is the alternative. A renewal need not have one: the provider's consent then
+    /// extends the `renewed` login.
+    async fn log_in(&self, tokens: Tokens, renewed: Option<&Login>) -> Result<Login, SignOnError> {
         let check = |now| {
-            [Some(&tokens.access_token), tokens.id_token.as_ref()]
-                .map(|it| Some(self.keys.validate(it?, now)))
+            [
+                (Some(&tokens.access_token), false),
+                (tokens.id_token.as_ref(), true),
+            ]
+            .map(|(token, is_by_id_token)| {
+                let result = self.keys.validate(token?, now);
+                Some(result.map(|accepted| SignOn {
+                    accepted,
+                    is_by_id_token,
+                }))
+            })
         };
+        let is_unusable = |token| self.keys.validate(token, self.clock.wall().0).is_err();
+        let extended = renewed
+            .filter(|_| tokens.id_token.is_none() && is_unusable(&tokens.access_token))
+            .and_then(|it| SignOn::extending(it, self.clock.wall()));
         let best = |now| {
             let results = check(now).into_iter().flatten();
             results
-                .min_by_key(|it| (it.is_err(), *it != Err(Denied::UnknownKey)))
+                .min_by_key(|it| (it.is_err(), !matches!(it, Err(Denied::UnknownKey))))
                 .expect("there is an access token")
         };
-        let listener = &self.listener;
-        let accepted = self.validate(best).await.map_err(|_| {
-            let [access, id] = check(self.clock.wall().0).map(|it| it.and_then(Result::err).map_or("there is none".to_owned(), explain));
-            Rejected(format!(
-                "listener {listener} accepts neither the access token ({access}) nor the ID token ({id}); check sasl.oauthbearer.expected.audience, sasl.oauthbearer.sub.claim.name and milena.console.oidc.scope"
-            ))
-        })?;
+        let mut sign_on = match extended {
+            Some(extended) => extended,
+            None => self
+                .validate(best)
+                .await
+                .map_err(|_| self.rejection(check(self.clock.wall().0).map(|it| it?.err())))?,
+        };
         let now = self.clock.wall();
-        if accepted.expires_ms.is_some_and(|expiry| expiry <= now.0) {
+        // A deny for a group must apply whichever of the tokens names it.
+        for result in check(now.0).into_iter().flatten() {
+            match result {
+                Ok(other) => {
+                    let names = sign_on.accepted.1.names().chain(other.accepted.1.names());
+                    sign_on.accepted.1 = names.cloned().collect();
+                }
+                Err(denied) if denied.has_unknown_groups() => {
+                    return Err(Rejected(explain(denied).to_owned()));
+                }
+                Err(_) => {}
+            }
+        }
+        if sign_on
+            .accepted
+            .0
+            .expires_ms
+            .is_some_and(|expiry| expiry <= now.0)
+        {
             let message =
                 "the token has already expired; check the clocks of the provider and the broker";
             return Err(Rejected(message.to_owned()));
         }
-        Ok(http_logins::of_token(
-            listener,
-            accepted,
-            tokens.refresh_token,
-            now,
+        Ok(sign_on.into_login(&self.listener, tokens.refresh_token, now))
+    }
+
+    /// Explains why the access token and the ID token were rejected.
+    fn rejection(&self, reasons: [Option<Denied>; 2]) -> SignOnError {
+        let [access, id] = reasons.map(|it| it.map_or("there is none", explain));
+        let listener = &self.listener;
+        let advice = reasons.into_iter().flatten().find_map(Denied::advice);
+        let advice = advice.map(|it| format!("; {it}")).unwrap_or_default();
+        Rejected(format!(
+            "listener {listener} accepts neither the access token ({access}) nor the ID token ({id}){advice}"
         ))
     }
 }
 
-fn explain(denied: Denied) -> String {
+fn explain(denied: Denied) -> &'static str {
     match denied {
         Denied::UnknownKey => "sasl.oauthbearer.jwks.endpoint.url has not provided the token's key",
         Denied::Because(reason) => reason,
     }
-    .to_owned()
 }
 
 impl IdentityProvider for OpenIdProvider {
@@ -197,13 +231,18 @@ impl IdentityProvider for OpenIdProvider {
             let id_token = tokens.id_token.as_ref().ok_or_else(missing)?;
             self.validate(|now| self.keys.validate_id_token(id_token, &self.client.id, now))
                 .await
-                .map_err(|reason| Rejected(format!("the ID token is invalid, because {reason}")))?;
+                .map_err(|reason| {
+                    Rejected(format!(
+                        "the ID token is invalid, because {}",
+                        explain(reason)
+                    ))
+                })?;
             if !attempt.matches(id_token, &self.client) {
                 return Err(Rejected(
                     "the ID token belongs to another sign-in".to_owned(),
                 ));
             }
-            self.log_in(tokens).await
+            self.log_in(tokens, None).await
         })
     }
 
@@ -212,7 +251,7 @@ impl IdentityProvider for OpenIdProvider {
             let token = http_logins::refresh_token(login).unwrap_or_default();
             let mut tokens = self.request_tokens(Grant::RefreshToken(&token)).await?;
             tokens.refresh_token.get_or_insert(token);
-            let renewed = self.log_in(tokens).await?;
+            let renewed = self.log_in(tokens, Some(login)).await?;
             if renewed.principal != login.principal {
                 return Err(Rejected("the renewed token names another user".to_owned()));
             }

@@ -24,13 +24,14 @@ use self::leader::Leader;
 use self::replica::Replica;
 use crate::broker::connection_acceptor::AcceptorParts;
 use crate::broker::http_server::HttpServer;
-use milena_api::registry_link::{Identity, RegistryLink};
+use milena_api::registry_link::RegistryLink;
 use milena_config::ServerConfig;
 use milena_config::registry::RegistryConfig;
 use milena_net::http::header::{HeaderValue, WWW_AUTHENTICATE};
 use milena_net::http::{self, Body, SMALL_BODY_BYTES, ServerOptions, Site, StatusCode};
 use milena_net::{LocalBoxFuture, Shutdown};
 use milena_registry::{ApiError, Code, Environment, Request};
+use milena_security::identity::Identity;
 
 const CONTENT_TYPE: &str = "application/vnd.schemaregistry.v1+json";
 /// How long a request waits for a leader. It covers the failover from a silent broker.
@@ -123,9 +124,9 @@ impl Service {
             request: Request::parse(line.0, line.1, body)?,
             environment: Environment {
                 permits: &|action, subject| {
-                    callers.iter().all(|(principal, host)| {
-                        self.access.permits(principal, host, action, subject)
-                    })
+                    callers
+                        .iter()
+                        .all(|it| self.access.permits(it, action, subject))
                 },
                 id_min: &|| self.leader.id_min(),
                 id_skip: &|| self.leader.id_skip(),
@@ -135,6 +136,7 @@ impl Service {
             },
             deadline: Instant::now() + TIMEOUT,
             line,
+            body,
             caller: &callers[0],
             outcome: Outcome::Unchanged,
         };
@@ -182,10 +184,7 @@ impl Site for Service {
             let peer = peer.to_canonical();
             let target = request.uri().path_and_query().map_or("/", |it| it.as_str());
             let result = async {
-                let caller = (
-                    self.access.authenticate(&request, peer)?,
-                    peer.to_string().into(),
-                );
+                let caller = self.access.authenticate(&request, peer)?;
                 self.handle(
                     (request.method().as_str(), target),
                     request.body(),

@@ -44,9 +44,9 @@ pub(super) async fn execute(node: Reporter, request: StatusRequest) -> Result<Ve
                 &status.ok_or_else(|| unavailable("the broker has restarted; repeat the scrub"))?,
             )
         }
-        StatusRequest::PlanElections(_) => Err(refused(
+        StatusRequest::PlanElections(_) | StatusRequest::ExplainAccess(_) => Err(refused(
             ErrorCode::InvalidRequest,
-            "only the controller plans elections",
+            "the request is not about this broker's status",
         )),
     }
 }

@@ -69,6 +69,8 @@ kinds! {
     DeletionHold = "deletion-hold", "operations/runbooks.md#deletion-is-on-hold";
     DecisionNeeded = "decision-needed", "operations/runbooks.md#deletion-is-on-hold";
     TokenKeys = "token-keys", "operations/security.md#oauth";
+    AuditLog = "audit-log", "reference/audit-log.md#lost-events";
+    RulesIgnored = "rules-ignored", "operations/upgrading.md#mixed-versions";
     QuorumSlow = "quorum-slow", "reference/replication.md#slow-clusters";
 }
 

@@ -98,7 +98,7 @@ def disconnect(nodes: list[Node]) -> None:
         with contextlib.closing(http.client.HTTPConnection("127.0.0.1", leader.registry_port)) as connection:
             connection.request("POST", "/subjects/abandoned/versions", json.dumps({"schema": fixed(1)}))
             wait_until("it is appended", lambda: any(b"abandoned" in it.read_bytes() for it in leader.data_dir.glob("_schemas-0/*.log")))
-        wait_until("it is logged", lambda: "requested POST /subjects/abandoned/versions" in leader.output())
+        wait_until("it is logged", lambda: '"request":"POST /subjects/abandoned/versions"' in leader.output())
     finally:
         follower.resume()
     wait_until("it takes effect", lambda: leader.call("GET /subjects/abandoned/versions") == [1])

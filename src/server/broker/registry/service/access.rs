@@ -15,8 +15,10 @@ use milena_net::http::Request;
 use milena_net::http::header::{AUTHORIZATION, HOST, ORIGIN};
 use milena_registry::{Action, ApiError, Code};
 use milena_security::Principal;
-use milena_security::acl::{self, AclOperation, CLUSTER_NAME, ResourceType};
+use milena_security::acl::{AclOperation, CLUSTER_NAME, ResourceType};
+use milena_security::identity::{Groups, Identity};
 use milena_security::sasl::decode_base64;
+use milena_telemetry::audit::{AuditLog, Event, EventType, Outcome};
 
 const CACHED_LOGINS_MAX: usize = 512;
 
@@ -29,6 +31,7 @@ pub(super) struct Access {
     cache: RefCell<HashMap<(IpAddr, String), Login>>,
     throttle: RefCell<LoginThrottle>,
     authorization: Option<Arc<Authorization>>,
+    pub(super) audit: AuditLog,
     clock: Clock,
 }
 
@@ -45,6 +48,26 @@ fn credentials(header: &str) -> Option<(Option<String>, String)> {
     Some((Some(user.to_owned()), password.to_owned()))
 }
 
+/// Returns an event of the audit log for a caller.
+pub(super) fn event(kind: EventType, caller: &Identity, request: String) -> Event {
+    Event {
+        kind,
+        principal: caller.principal.to_string(),
+        address: caller.host.to_string(),
+        listener: "registry".to_owned(),
+        request,
+        ..Event::default()
+    }
+}
+
+fn identity(principal: &Principal, groups: &Groups, peer: IpAddr) -> Identity {
+    Identity {
+        principal: principal.clone(),
+        groups: groups.clone(),
+        host: peer.to_string().into(),
+    }
+}
+
 impl Access {
     pub(super) fn new(parts: &AcceptorParts, config: &RegistryConfig) -> Access {
         Access {
@@ -54,6 +77,7 @@ impl Access {
             cache: RefCell::default(),
             throttle: RefCell::default(),
             authorization: parts.authorization.clone(),
+            audit: parts.audit.clone(),
             clock: parts.clock,
         }
     }
@@ -62,7 +86,7 @@ impl Access {
         &self,
         request: &Request,
         peer: IpAddr,
-    ) -> Result<Principal, ApiError> {
+    ) -> Result<Identity, ApiError> {
         // Any web page could otherwise register schemas through its visitor's browser.
         if request.headers().contains_key(ORIGIN) {
             return Err(Code::Denied
@@ -85,21 +109,23 @@ impl Access {
         }
         let anonymous = Principal::anonymous();
         match request.extensions().get::<Principal>() {
-            Some(certified) if *certified != anonymous => Ok(certified.clone()),
+            Some(certified) if *certified != anonymous => {
+                Ok(identity(certified, Groups::NONE, peer))
+            }
             _ if self.requires_login => Err(Code::Unauthenticated
                 .because("The registry needs the credentials of a Kafka user.")),
-            _ => Ok(anonymous),
+            _ => Ok(identity(&anonymous, Groups::NONE, peer)),
         }
     }
 
-    fn log_in(&self, header: &str, peer: IpAddr) -> Result<Principal, ApiError> {
+    fn log_in(&self, header: &str, peer: IpAddr) -> Result<Identity, ApiError> {
         let rejected = || Code::Unauthenticated.because("The credentials are invalid.");
         let (user, secret) = credentials(header).ok_or_else(rejected)?;
         let user = user.as_deref();
         let mut cache = self.cache.borrow_mut();
         let key = (peer, header.to_owned());
         if let Some(login) = cache.get(&key).filter(|it| self.logins.is_current(it)) {
-            return Ok(login.principal.clone());
+            return Ok(identity(&login.principal, &login.groups, peer));
         }
         let mut throttle = self.throttle.borrow_mut();
         if !throttle.charge(peer, user, self.clock.wall()) {
@@ -108,26 +134,30 @@ impl Access {
             );
         }
         let Some(login) = self.logins.authenticate(user.unwrap_or_default(), &secret) else {
-            log::info!("schema registry: failed login from {peer}");
+            let nobody = identity(&Principal::anonymous(), Groups::NONE, peer);
+            self.audit.record(&Event {
+                principal: String::new(),
+                outcome: Outcome::Failure,
+                ..event(EventType::Login, &nobody, "Login".to_owned())
+            });
             return Err(rejected());
         };
         throttle.refund(peer, user);
         if cache.len() >= CACHED_LOGINS_MAX {
             cache.clear();
         }
-        cache.insert(key, login.clone());
-        Ok(login.principal)
+        let caller = identity(&login.principal, &login.groups, peer);
+        self.audit.record(&Event {
+            outcome: Outcome::Success,
+            ..event(EventType::Login, &caller, "Login".to_owned())
+        });
+        cache.insert(key, login);
+        Ok(caller)
     }
 
     /// ACLs have no resource type for subjects, so `orders-key` and `orders-value` count as the topic
     /// `orders`.
-    pub(super) fn permits(
-        &self,
-        principal: &Principal,
-        host: &str,
-        action: Action,
-        subject: Option<&str>,
-    ) -> bool {
+    pub(super) fn permits(&self, caller: &Identity, action: Action, subject: Option<&str>) -> bool {
         let Some(authorization) = &self.authorization else {
             return true;
         };
@@ -141,16 +171,16 @@ impl Access {
             let topic = it.strip_suffix("-value").or(it.strip_suffix("-key"));
             (ResourceType::Topic, topic.unwrap_or(it))
         });
-        authorization.allows(
-            &acl::Action {
-                principal,
-                host,
-                operation,
-                resource,
-                name,
-            },
-            "SchemaRegistry",
-            logging,
-        )
+        let action = caller.action(operation, resource, name);
+        let allowed = authorization.allows(&action, &caller.groups, "SchemaRegistry", logging);
+        if !allowed && logging == DenialLogging::Logged {
+            self.audit.record(&Event {
+                operation: format!("{operation:?}"),
+                resource: subject.map_or_else(|| "Cluster".to_owned(), |_| format!("Topic:{name}")),
+                outcome: Outcome::Denied,
+                ..event(EventType::Denial, caller, "SchemaRegistry".to_owned())
+            });
+        }
+        allowed
     }
 }

@@ -10,8 +10,9 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::task::JoinSet;
 
 use super::{BODY_BYTES_MAX, HEAD_BYTES_MAX, Service};
-use milena_api::registry_link::{Call, Identity, Missing, SchemaUse};
+use milena_api::registry_link::{Call, Missing, SchemaUse};
 use milena_registry::{ApiError, Code};
+use milena_security::identity::Identity;
 
 pub(super) async fn serve(service: &Rc<Service>, mut calls: mpsc::Receiver<Call>) {
     let memory = Rc::new(Semaphore::new(service.config.buffer_bytes));

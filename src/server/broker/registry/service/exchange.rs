@@ -7,14 +7,16 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use serde_json::Value;
 use tokio::time::{Instant, sleep, timeout_at};
 
+use super::access;
 use super::replica::STALE_AFTER;
 use super::{Service, unavailable};
 use milena_actors::schema_log::{Position, Response as LogResponse};
-use milena_api::registry_link::Identity;
 use milena_registry::{ApiError, Code, Environment, Plan, Request};
-use milena_wire::model::shown;
+use milena_security::identity::Identity;
+use milena_telemetry::audit::{self, Event, EventType};
 
 const RETRY_BACKOFF_MAX: Duration = Duration::from_millis(100);
 /// The time for other requests between two slices of a long plan.
@@ -39,6 +41,7 @@ pub(super) struct Exchange<'a> {
     pub(super) deadline: Instant,
     /// The method and the target.
     pub(super) line: (&'a str, &'a str),
+    pub(super) body: &'a [u8],
     pub(super) caller: &'a Identity,
     pub(super) outcome: Outcome,
 }
@@ -48,16 +51,24 @@ impl Drop for Exchange<'_> {
     fn drop(&mut self) {
         let outcome = match self.outcome {
             Outcome::Unchanged => return,
-            Outcome::Unknown => "the outcome is unknown",
-            Outcome::Applied => "applied",
+            Outcome::Unknown => audit::Outcome::Unknown,
+            Outcome::Applied => audit::Outcome::Success,
         };
-        let (principal, host) = self.caller;
         let (method, target) = self.line;
-        log::info!(
-            "schema registry: {} at {host} requested {method} {}: {outcome}",
-            shown(principal),
-            shown(target)
-        );
+        let body: Value = serde_json::from_slice(self.body).unwrap_or_default();
+        let settings = ["compatibility", "mode"]
+            .into_iter()
+            .filter_map(|key| Some((key, body[key].as_str()?)));
+        let settings = Vec::from_iter(settings);
+        self.service.access.audit.record(&Event {
+            outcome,
+            details: if settings.is_empty() {
+                Value::Null
+            } else {
+                Value::from_iter(settings)
+            },
+            ..access::event(EventType::Change, self.caller, format!("{method} {target}"))
+        });
     }
 }
 
