@@ -88,7 +88,7 @@ def outage(nodes: list[Node]) -> None:
     # The tombstones need no schema, and must not overtake the first record.
     for record in [value, None, None, value]:
         producer.produce("delayed", record, on_delivery=lambda error, sent: results.append(error or sent.offset()))
-    wait_until("the producer has retried", lambda: producer.poll(0.1) and (results or retries[-1] > 8))
+    wait_until("the producer has retried", lambda: producer.poll(0.1) and (results or max(retries, default=0) > 8))
     equal((results, leader.milena("offsets", "delayed").stdout.strip()), ([], "delayed:0:0"), "the records during the outage")
     holder.start()
     true(producer.flush(120) == 0, "records are still unsent")
