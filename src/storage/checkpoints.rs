@@ -51,7 +51,7 @@ impl Checkpoints {
             high_watermarks: tolerant(HIGH_WATERMARK_CHECKPOINT)?.unwrap_or_default(),
             cleaned: tolerant(CLEANER_CHECKPOINT)?.unwrap_or_default(),
             log_starts: match tolerant(LOG_START_CHECKPOINT)? {
-                Some(starts) => undo_flips(disk, directory, starts),
+                Some(starts) => starts,
                 None => starts_of_epochs(disk, directory)?,
             },
         })
@@ -96,32 +96,30 @@ impl Checkpoints {
         }
         Ok(())
     }
-}
 
-/// Corrects log start offsets from a file without a checksum. One that a single flipped bit has
-/// raised above the start of its first leader epoch would make every replica delete records.
-fn undo_flips(
-    disk: &dyn Disk,
-    directory: &Path,
-    mut starts: BTreeMap<TopicPartition, Offset>,
-) -> BTreeMap<TopicPartition, Offset> {
-    let file = disk.open(&directory.join(LOG_START_CHECKPOINT), OpenMode::Read);
-    if starts.is_empty() || file.is_ok_and(|it| it.checksum().is_some()) {
-        return starts;
-    }
-    for (name, start) in &mut starts {
-        let path = directory.join(log_dir::current_directory_name(name));
-        if let Some(first) = first_epoch_start(disk, &path)
-            && first < *start
-            && differ_by_one_bit(&first.to_string(), &start.to_string())
-        {
-            log::warn!(
-                "{name} starts at offset {first}, because the {start} in {LOG_START_CHECKPOINT} may be a flipped bit; if records were deleted up to there, delete them again"
-            );
-            *start = first;
+    /// Corrects log start offsets from a file without a checksum. One that a flipped bit has raised
+    /// above the start of its first leader epoch would make every replica delete records.
+    ///
+    /// Call it only after a clean shutdown. Otherwise the epochs can lag behind a DeleteRecords.
+    #[doc(hidden)]
+    pub fn undo_flips(&mut self, disk: &dyn Disk, directory: &Path) {
+        let file = disk.open(&directory.join(LOG_START_CHECKPOINT), OpenMode::Read);
+        if self.log_starts.is_empty() || file.is_ok_and(|it| it.checksum().is_some()) {
+            return;
+        }
+        for (name, start) in &mut self.log_starts {
+            let path = directory.join(log_dir::current_directory_name(name));
+            if let Some(first) = first_epoch_start(disk, &path)
+                && first < *start
+                && differ_by_one_bit(&first.to_string(), &start.to_string())
+            {
+                log::warn!(
+                    "{name} starts at offset {first}, because the {start} in {LOG_START_CHECKPOINT} may be a flipped bit; if records were deleted up to there, delete them again"
+                );
+                *start = first;
+            }
         }
     }
-    starts
 }
 
 fn differ_by_one_bit(one: &str, other: &str) -> bool {
@@ -174,7 +172,8 @@ mod tests {
             disk.write_file_atomically(&path, text.as_bytes()).unwrap();
         }
         let starts = |disk: &dyn Disk| {
-            let read = Checkpoints::read(disk, directory, |error| panic!("{error}")).unwrap();
+            let mut read = Checkpoints::read(disk, directory, |error| panic!("{error}")).unwrap();
+            read.undo_flips(disk, directory);
             Vec::from_iter(read.log_starts.values().map(|it| it.0))
         };
         assert_eq!(starts(&disk), [900, 700]);

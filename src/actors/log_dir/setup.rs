@@ -359,9 +359,12 @@ fn take(
     })?;
     if clean_shutdown.is_none() {
         log_starts::apply(disk, path, &mut checkpoints)?;
-    } else if log_starts::exists(disk, path)? {
-        // An earlier release has run since, and may have truncated the logs.
-        log_starts::remove(disk, path)?;
+    } else {
+        checkpoints.undo_flips(disk, path);
+        if log_starts::exists(disk, path)? {
+            // An earlier release has run since, and may have truncated the logs.
+            log_starts::remove(disk, path)?;
+        }
     }
     if is_damaged {
         unless_full(checkpoints.write(None, disk, path))?;
