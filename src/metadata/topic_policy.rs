@@ -75,16 +75,12 @@ impl TopicPolicy<'_> {
         Ok(())
     }
 
-    pub(crate) fn check_name(&self, topic: &str) -> Result<(), Refusal> {
-        match self.value(NAME_PATTERN) {
-            Some(pattern) if !TopicPattern::new(&pattern).is_ok_and(|it| it.matches(topic)) => {
-                refuse(
-                    topic,
-                    &format!("its name does not match {NAME_PATTERN}={pattern}"),
-                )
-            }
-            _ => Ok(()),
-        }
+    /// Compiles the rule for names, which takes too long to repeat for each topic of a request.
+    pub(crate) fn name_rule(&self) -> NameRule {
+        NameRule(
+            self.value(NAME_PATTERN)
+                .map(|text| (TopicPattern::new(&text).ok(), text)),
+        )
     }
 
     /// Checks a number of partitions or of replicas. `before` is `None` for a new topic.
@@ -156,6 +152,23 @@ impl TopicPolicy<'_> {
                 "{property} would be {value}, which is {relation} {PREFIX}{property}.{end}={bound}"
             ),
         )
+    }
+}
+
+/// The compiled pattern and its text, if one is set. An invalid pattern matches no name.
+pub(crate) struct NameRule(Option<(Option<TopicPattern>, String)>);
+
+impl NameRule {
+    pub(crate) fn check(&self, topic: &str) -> Result<(), Refusal> {
+        match &self.0 {
+            Some((pattern, text)) if !pattern.as_ref().is_some_and(|it| it.matches(topic)) => {
+                refuse(
+                    topic,
+                    &format!("its name does not match {NAME_PATTERN}={text}"),
+                )
+            }
+            _ => Ok(()),
+        }
     }
 }
 

@@ -12,7 +12,7 @@ use crate::config_check::{check_amount, check_topic};
 use crate::image::ConfigValues;
 use crate::records::MetadataRecord;
 use crate::refusal::Refusal;
-use crate::topic_policy::{PARTITIONS, PROTECTION, REPLICATION_FACTOR, is_protected};
+use crate::topic_policy::{NameRule, PARTITIONS, PROTECTION, REPLICATION_FACTOR, is_protected};
 use milena_wire::model::{BrokerId, InvalidTopicName, Uuid, validate_topic_name};
 
 /// The name of Kafka's metadata topic, which is reserved.
@@ -32,9 +32,10 @@ impl Planner<'_, '_> {
         if requested > PARTITIONS_PER_REQUEST_MAX {
             return topics.iter().map(|_| Err(too_many_partitions())).collect();
         }
+        let name_rule = self.topic_policy().name_rule();
         topics
             .into_iter()
-            .map(|topic| self.create_topic(topic, validate_only))
+            .map(|topic| self.create_topic(topic, &name_rule, validate_only))
             .collect()
     }
 
@@ -52,9 +53,11 @@ impl Planner<'_, '_> {
     fn create_topic(
         &mut self,
         topic: NewTopic,
+        name_rule: &NameRule,
         validate_only: bool,
     ) -> Result<CreatedTopic, Refusal> {
         self.validate_name(&topic.name)?;
+        name_rule.check(&topic.name)?;
         let values = self.validate_configs(&topic)?;
         let placed = self.place_topic(&topic)?;
         self.enforce_policy(&topic.name, &values, &placed)?;
@@ -82,7 +85,6 @@ impl Planner<'_, '_> {
     ) -> Result<(), Refusal> {
         access_rules::admit_keys(self.image(), values.keys().map(String::as_str))?;
         let policy = self.topic_policy();
-        policy.check_name(name)?;
         policy.check_count(name, PARTITIONS, None, placed.len())?;
         policy.check_count(
             name,
