@@ -3,6 +3,9 @@
 //!
 //! `actors::log_dir` reads them at startup and rewrites them periodically. A file is always
 //! replaced atomically, so a reader never sees a partial write.
+//!
+//! A wrong log start offset deletes records, so those files end with a checksum. It has the form of
+//! an entry, which Kafka and earlier releases take for a partition that they do not have.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -11,6 +14,7 @@ use std::sync::Arc;
 
 use super::disk::Disk;
 use super::{StorageError, checked_file};
+use milena_wire::codec::digest;
 use milena_wire::model::{Offset, TopicPartition};
 
 /// File name of the checkpoint of recovery points, the offsets below which logs are flushed.
@@ -23,6 +27,8 @@ pub const LOG_START_CHECKPOINT: &str = "log-start-offset-checkpoint";
 pub const CLEANER_CHECKPOINT: &str = "cleaner-offset-checkpoint";
 
 const VERSION: &str = "0";
+/// Precedes the CRC-32C of the other entries. No topic can have this name.
+const CHECKSUM_ENTRY: &str = "#crc32c 0 ";
 /// Maximum file size: a million partitions at up to 280 bytes per line.
 const LENGTH_MAX: usize = 280 << 20;
 
@@ -97,11 +103,29 @@ pub fn offsets_to_text(offsets: &BTreeMap<TopicPartition, Offset>) -> String {
 }
 
 pub(super) fn format_by_partition(values: &BTreeMap<TopicPartition, impl Display>) -> String {
-    write_lines(
-        values
-            .iter()
-            .map(|(name, value)| format!("{} {} {value}", name.topic, name.partition)),
-    )
+    write_lines(values.iter().map(format_entry))
+}
+
+fn format_entry((name, value): (&TopicPartition, impl Display)) -> String {
+    format!("{} {} {value}", name.topic, name.partition)
+}
+
+/// Like [`format_by_partition`], with a checksum as the last entry unless there is no other.
+pub(super) fn format_with_checksum(values: &BTreeMap<TopicPartition, impl Display>) -> String {
+    let mut lines: Vec<String> = values.iter().map(format_entry).collect();
+    if !lines.is_empty() {
+        let checksum = digest(lines.join("\n").as_bytes()) as u32;
+        lines.push(format!("{CHECKSUM_ENTRY}{checksum}"));
+    }
+    write_lines(lines.into_iter())
+}
+
+/// Returns the entries of a checkpoint and their checksum, if it has one. An earlier release moves
+/// that entry to the top when it rewrites the file, where it no longer counts.
+pub(super) fn split_checksum(text: &str) -> Option<(&str, &str)> {
+    let entries = text.splitn(3, '\n').nth(2)?;
+    let (others, last) = entries.trim_end().rsplit_once('\n')?;
+    Some((others, last.strip_prefix(CHECKSUM_ENTRY)?))
 }
 
 /// Parses an offset checkpoint. If a partition occurs twice, the later line wins.
@@ -117,9 +141,20 @@ pub(super) fn parse_by_partition<T>(
     text: &str,
     parse_value: fn(&str) -> Option<T>,
 ) -> Result<BTreeMap<TopicPartition, T>, InvalidCheckpoint> {
+    if let Some((entries, checksum)) = split_checksum(text)
+        && checksum.parse() != Ok(digest(entries.as_bytes()) as u32)
+    {
+        return Err(InvalidCheckpoint::Malformed {
+            line: text.lines().count(),
+            text: format!("{CHECKSUM_ENTRY}{checksum}"),
+        });
+    }
     // A topic can have very many partitions. Their lines are adjacent, so they share one name.
     let mut last: Arc<str> = "".into();
     let entries = parse_lines(text, |line| {
+        if line.starts_with(CHECKSUM_ENTRY) {
+            return Some(None);
+        }
         let mut words = line.split_ascii_whitespace();
         let topic = words.next()?;
         let partition = words.next()?;
@@ -128,9 +163,9 @@ pub(super) fn parse_by_partition<T>(
             last = topic.into();
         }
         let partition = TopicPartition::new(Arc::clone(&last), partition.parse().ok()?);
-        words.next().is_none().then_some((partition, value))
+        words.next().is_none().then_some(Some((partition, value)))
     })?;
-    Ok(entries.into_iter().collect())
+    Ok(entries.into_iter().flatten().collect())
 }
 
 /// Reads an offset checkpoint. A missing file has no entries.
@@ -152,7 +187,12 @@ pub fn write_offsets(
     path: &Path,
     offsets: &BTreeMap<TopicPartition, Offset>,
 ) -> Result<(), StorageError> {
-    disk.write_file_atomically(path, offsets_to_text(offsets).as_bytes())
+    let text = if path.ends_with(LOG_START_CHECKPOINT) {
+        format_with_checksum(offsets)
+    } else {
+        offsets_to_text(offsets)
+    };
+    disk.write_file_atomically(path, text.as_bytes())
 }
 
 /// Reads a small text file. Returns `None` if the file does not exist.

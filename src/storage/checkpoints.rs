@@ -11,7 +11,7 @@ use super::checkpoint::{
     CLEANER_CHECKPOINT, HIGH_WATERMARK_CHECKPOINT, LOG_START_CHECKPOINT, RECOVERY_POINT_CHECKPOINT,
     read_offsets, write_offsets,
 };
-use super::disk::{Disk, OpenMode};
+use super::disk::Disk;
 use super::leader_epochs::LeaderEpochs;
 use super::log_dir::{self, DirectoryRole};
 use milena_wire::model::{Offset, TopicPartition};
@@ -96,41 +96,9 @@ impl Checkpoints {
         }
         Ok(())
     }
-
-    /// Corrects log start offsets from a file without a checksum. One that a flipped bit has raised
-    /// above the start of its first leader epoch would make every replica delete records.
-    ///
-    /// Call it only after a clean shutdown. Otherwise the epochs can lag behind a DeleteRecords.
-    #[doc(hidden)]
-    pub fn undo_flips(&mut self, disk: &dyn Disk, directory: &Path) {
-        let file = disk.open(&directory.join(LOG_START_CHECKPOINT), OpenMode::Read);
-        if self.log_starts.is_empty() || file.is_ok_and(|it| it.checksum().is_some()) {
-            return;
-        }
-        for (name, start) in &mut self.log_starts {
-            let path = directory.join(log_dir::current_directory_name(name));
-            if let Some(first) = first_epoch_start(disk, &path)
-                && first < *start
-                && differ_by_one_bit(&first.to_string(), &start.to_string())
-            {
-                log::warn!(
-                    "{name} starts at offset {first}, because the {start} in {LOG_START_CHECKPOINT} may be a flipped bit; if records were deleted up to there, delete them again"
-                );
-                *start = first;
-            }
-        }
-    }
 }
 
-fn differ_by_one_bit(one: &str, other: &str) -> bool {
-    let bits = one
-        .bytes()
-        .zip(other.bytes())
-        .map(|(a, b)| (a ^ b).count_ones());
-    one.len() == other.len() && bits.sum::<u32>() == 1
-}
-
-fn first_epoch_start(disk: &dyn Disk, partition: &Path) -> Option<Offset> {
+pub(super) fn first_epoch_start(disk: &dyn Disk, partition: &Path) -> Option<Offset> {
     let epochs = LeaderEpochs::read_if_there(disk, partition).ok()??;
     Some(epochs.earliest()?.start_offset)
 }
@@ -156,29 +124,6 @@ pub(super) fn starts_of_epochs(
 mod tests {
     use super::*;
     use crate::disk::MemoryDisk;
-    use crate::disk::seeded::SeededDisk;
-
-    #[test]
-    fn a_flipped_bit_does_not_raise_a_log_start_offset_in_a_file_without_a_checksum() {
-        let disk = SeededDisk::new(1);
-        let directory = Path::new("/logs");
-        for (path, text) in [
-            (LOG_START_CHECKPOINT, "0\n2\nt 0 900\nt 1 700\n"),
-            ("t-0/leader-epoch-checkpoint", "0\n1\n5 100\n"),
-            ("t-1/leader-epoch-checkpoint", "0\n1\n5 100\n"),
-        ] {
-            let path = directory.join(path);
-            disk.create_dir_all(path.parent().unwrap()).unwrap();
-            disk.write_file_atomically(&path, text.as_bytes()).unwrap();
-        }
-        let starts = |disk: &dyn Disk| {
-            let mut read = Checkpoints::read(disk, directory, |error| panic!("{error}")).unwrap();
-            read.undo_flips(disk, directory);
-            Vec::from_iter(read.log_starts.values().map(|it| it.0))
-        };
-        assert_eq!(starts(&disk), [900, 700]);
-        assert_eq!(starts(&disk.copy(|_| true)), [100, 700]);
-    }
 
     #[test]
     fn checkpoints_round_trip_and_corrupt_recovery_points_are_tolerated() {

@@ -22,6 +22,8 @@ mod log_config;
 pub mod log_dir;
 #[doc(hidden)]
 pub mod log_starts;
+#[doc(hidden)]
+pub mod unverified_starts;
 mod offset_index;
 #[doc(hidden)]
 pub mod own_file;

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::Path;
 
-use crate::checkpoint::{format_by_partition, parse_by_partition};
+use crate::checkpoint::{format_with_checksum, parse_by_partition};
 use crate::checkpoints::starts_of_epochs;
 use crate::disk::Disk;
 use crate::own_file::OwnFile;
@@ -45,7 +45,7 @@ pub type LogStarts = BTreeMap<TopicPartition, LogStart>;
 
 /// Replaces the file durably.
 pub fn write(disk: &dyn Disk, directory: &Path, starts: &LogStarts) -> Result<(), StorageError> {
-    OwnFile::LogStarts.write(disk, directory, format_by_partition(starts).as_bytes())
+    OwnFile::LogStarts.write(disk, directory, format_with_checksum(starts).as_bytes())
 }
 
 /// Whether a log directory has the file.

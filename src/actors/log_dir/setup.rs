@@ -15,9 +15,9 @@ use milena_storage::disk::{Disk, DiskFile};
 use milena_storage::log_dir::{
     self, CleanShutdown, DirectoryRole, KnownDirectories, MetaProperties, Owner, QUORUM_DIRECTORY,
 };
-use milena_storage::{Checkpoints, StorageError, log_starts};
+use milena_storage::{Checkpoints, StorageError, log_starts, unverified_starts};
 use milena_wire::CollectTree as _;
-use milena_wire::model::{BrokerId, ClusterId, DirectoryId, TopicPartition, Uuid};
+use milena_wire::model::{BrokerId, ClusterId, DirectoryId, Timestamp, TopicPartition, Uuid};
 
 /// A log directory that is locked and ready for use.
 pub struct OpenedDirectory {
@@ -49,6 +49,15 @@ pub struct OpenedDirectory {
 }
 
 impl OpenedDirectory {
+    /// Checks log start offsets that have no checksum. Call it before the logs are opened.
+    pub fn adopt_log_starts(&mut self, disk: &dyn Disk, now: Timestamp) {
+        let was_clean = self.clean_shutdown.is_some();
+        let adopted = unverified_starts::adopt(disk, &self.path, &mut self.checkpoints, was_clean, now);
+        if let Err(error) = adopted {
+            log::warn!("{error}; the log start offsets of this directory are used unverified");
+        }
+    }
+
     /// Whether writes of the previous run may have been lost.
     pub fn may_lack_records(&self) -> bool {
         self.clean_shutdown.is_none() && !self.is_new && self.killed_epoch.is_none()
@@ -359,12 +368,9 @@ fn take(
     })?;
     if clean_shutdown.is_none() {
         log_starts::apply(disk, path, &mut checkpoints)?;
-    } else {
-        checkpoints.undo_flips(disk, path);
-        if log_starts::exists(disk, path)? {
-            // An earlier release has run since, and may have truncated the logs.
-            log_starts::remove(disk, path)?;
-        }
+    } else if log_starts::exists(disk, path)? {
+        // An earlier release has run since, and may have truncated the logs.
+        log_starts::remove(disk, path)?;
     }
     if is_damaged {
         unless_full(checkpoints.write(None, disk, path))?;

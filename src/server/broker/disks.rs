@@ -129,7 +129,8 @@ impl Disks {
         let mut dirs = Vec::new();
         let mut copies = Vec::new();
         let mut found = FoundPartitions::default();
-        for (index, taken) in taken.into_iter().enumerate() {
+        for (index, mut taken) in taken.into_iter().enumerate() {
+            taken.adopt_log_starts(disk.as_ref(), world.clock.wall());
             found.note(index, &taken.partitions);
             warn_about_unused(&taken);
             let dir = taken.path.clone();

@@ -37,3 +37,25 @@ fn parse_error_names_the_line() {
     };
     assert_eq!(parse_offsets("0\n9999999999\na 0 1\n"), Err(count));
 }
+
+#[test]
+fn no_flipped_bit_changes_an_offset_in_a_file_with_a_checksum_entry() {
+    let offsets = parse_offsets("0\n2\nt 0 100\nt 1 900\n").unwrap();
+    let text = format_with_checksum(&offsets);
+    assert_eq!(parse_offsets(&text).as_ref(), Ok(&offsets));
+    for bit in 0..text.len() * 8 {
+        let mut bytes = text.clone().into_bytes();
+        bytes[bit / 8] ^= 1 << (bit % 8);
+        if let Ok(Ok(read)) = str::from_utf8(&bytes).map(parse_offsets) {
+            let is_kept = |(name, offset)| read.get(name) == Some(offset);
+            assert!(offsets.iter().all(is_kept), "bit {bit}: {read:?}");
+        }
+    }
+}
+
+#[test]
+fn a_checksum_entry_that_an_earlier_release_has_carried_over_is_ignored() {
+    let offsets = parse_offsets("0\n2\n#crc32c 0 5\nt 0 100\n").unwrap();
+    assert_eq!(offsets_to_text(&offsets), "0\n1\nt 0 100\n");
+    assert_eq!(parse_offsets("0\n1\n#crc32c 0 5\n"), Ok(BTreeMap::new()));
+}

@@ -187,6 +187,21 @@ with check("a node starts with a zeroed checkpoint, and deleted records stay del
     site.wait_until_healthy()
     site.verify()
 
+with check("after a crash, a flipped log start offset deletes nothing, even without extended attributes"), cluster("start") as site:
+    site.shell("milena delete-records --topic orders --partition 0 --offset 2")
+    del site.values[:2]
+    restart(*site.nodes)
+    site.wait_until_healthy()
+    for node in site.nodes:
+        node.kill()
+        path = node.data_dir / "log-start-offset-checkpoint"
+        flipped = path.read_text().replace("orders 0 2", "orders 0 6")
+        path.unlink()
+        path.write_text(flipped)
+    start(*site.nodes)
+    site.wait_until_healthy()
+    site.verify()
+
 with check("a voter with a damaged metadata log copies it from the others"), cluster("voter") as site:
     one, two, _ = site.nodes
     one.stop()
