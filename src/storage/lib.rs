@@ -22,8 +22,6 @@ mod log_config;
 pub mod log_dir;
 #[doc(hidden)]
 pub mod log_starts;
-#[doc(hidden)]
-pub mod unverified_starts;
 mod offset_index;
 #[doc(hidden)]
 pub mod own_file;
@@ -43,6 +41,8 @@ mod segment_times;
 mod simulation;
 mod time_index;
 pub mod transaction_index;
+#[doc(hidden)]
+pub mod unverified_starts;
 pub mod verify;
 
 pub use checkpoints::Checkpoints;

@@ -63,10 +63,12 @@ pub fn adopt(
 
 /// Whether the file has entries, but neither kind of checksum.
 fn lacks_checksum(disk: &dyn Disk, path: &Path) -> Result<bool, StorageError> {
-    Ok(CheckedFile::read(disk, path, LENGTH_MAX)?.is_some_and(|file| {
-        let text = String::from_utf8_lossy(&file.bytes);
-        file.checksum.is_none() && text.lines().count() > 2 && split_checksum(&text).is_none()
-    }))
+    Ok(
+        CheckedFile::read(disk, path, LENGTH_MAX)?.is_some_and(|file| {
+            let text = String::from_utf8_lossy(&file.bytes);
+            file.checksum.is_none() && text.lines().count() > 2 && split_checksum(&text).is_none()
+        }),
+    )
 }
 
 fn differ_by_one_bit(one: Offset, other: Offset) -> bool {
@@ -106,7 +108,10 @@ fn save(
         records.offsets.end,
         target.display()
     );
-    target.ancestors().take(3).try_for_each(|it| disk.sync_dir(it))
+    target
+        .ancestors()
+        .take(3)
+        .try_for_each(|it| disk.sync_dir(it))
 }
 
 #[cfg(test)]
@@ -153,9 +158,15 @@ mod tests {
         assert_eq!(starts(&disk, false), [100, 700, 4]);
         let directory = Path::new(DIRECTORY);
         let saved = truncated::list(&disk, directory).unwrap();
-        assert_eq!(Vec::from_iter(saved.iter().map(ToString::to_string)), ["t-1.100-700.5"]);
+        assert_eq!(
+            Vec::from_iter(saved.iter().map(ToString::to_string)),
+            ["t-1.100-700.5"]
+        );
         let files = disk.list(&saved[0].path(directory)).unwrap();
-        assert_eq!(Vec::from_iter(files.iter().map(|it| &it.name)), ["00000000000000000000.log"]);
+        assert_eq!(
+            Vec::from_iter(files.iter().map(|it| &it.name)),
+            ["00000000000000000000.log"]
+        );
 
         // The file now has a checksum that a copy keeps.
         assert_eq!(starts(&disk.copy(|_| true), true), [100, 700, 4]);

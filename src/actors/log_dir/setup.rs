@@ -52,7 +52,8 @@ impl OpenedDirectory {
     /// Checks log start offsets that have no checksum. Call it before the logs are opened.
     pub fn adopt_log_starts(&mut self, disk: &dyn Disk, now: Timestamp) {
         let was_clean = self.clean_shutdown.is_some();
-        let adopted = unverified_starts::adopt(disk, &self.path, &mut self.checkpoints, was_clean, now);
+        let adopted =
+            unverified_starts::adopt(disk, &self.path, &mut self.checkpoints, was_clean, now);
         if let Err(error) = adopted {
             log::warn!("{error}; the log start offsets of this directory are used unverified");
         }
