@@ -108,8 +108,8 @@ mod tests {
             the S3 bucket has no source of credentials; set both aws.access.key.id and aws.secret.access.key, or only milena.tier.credentials (environment, web-identity, container or instance)
             aws.access.key.id conflicts with milena.tier.credentials or aws.credentials.provider.class; remove one of them
             s3.endpoint.url is not of the form http://HOST:PORT or https://HOST:PORT; correct it
-            the bucket needs one source of credentials; set gcs.credentials.json, gcs.credentials.path or milena.tier.credentials=instance
-            the container needs one source of credentials; set azure.account.key, azure.sas.token or milena.tier.credentials=instance
+            the bucket needs one source of credentials; set gcs.credentials.json, gcs.credentials.path or milena.tier.credentials (environment or instance)
+            the container needs one source of credentials; set azure.account.key, azure.sas.token or milena.tier.credentials (web-identity or instance)
         "#]]
         .assert_eq(&messages);
     }

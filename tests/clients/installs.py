@@ -42,7 +42,7 @@ CORE = ["librdkafka", "java", "durability", "failover", "transactions"]
 # Suites that need a cluster, and suites that talk to a single broker regardless of leadership.
 FOR_CLUSTERS = ["health", "lag-cluster", "failover", "rolling", "membership", "controllers", "share-cluster", "random-requests-cluster"]
 FOR_ONE_BROKER = ["lag", "problems", "operations", "ephemeral", "recovery", "runbooks", "ask", "waits", "importing", "sasl", "tls", "logins", "commands", "console", "tiering",
-                  "tier-stores", "tier-recovery", "hold", "healing", "slowness", "access", "console-access", "registry", "random-requests"]
+                  "tier-stores", "cloud-identities", "tier-recovery", "hold", "healing", "slowness", "access", "console-access", "registry", "random-requests"]
 # Checks that assume a single broker, by suite. They are skipped on a cluster.
 CHECKS_FOR_ONE_BROKER = {
     "kcat": ["metadata of the cluster lists this broker as controller"],
@@ -427,6 +427,7 @@ SUITES = {
     "tiering": tiering,
     "problems": problems,
     "tier-stores": tier_stores,
+    "cloud-identities": script("cloud_identities"),
     "tier-recovery": lambda: streams("tier_recovery"),
     "quotas": with_jars("quotas"),
     "java": java,

@@ -59,7 +59,7 @@ pub(super) fn build(
             Arc::new(builder.build().map_err(invalid)?)
         }
         Service::Gcs(credentials) => {
-            let builder = gcs(config, credentials);
+            let builder = gcs(config, credentials, variables)?;
             let builder = builder.with_http_connector(pool).with_retry(retry);
             Arc::new(builder.build().map_err(invalid)?)
         }
@@ -67,7 +67,7 @@ pub(super) fn build(
             account,
             credentials,
         } => {
-            let builder = azure(config, account, credentials);
+            let builder = azure(config, account, credentials, variables)?;
             let builder = builder.with_http_connector(pool).with_retry(retry);
             Arc::new(builder.build().map_err(invalid)?)
         }
@@ -142,41 +142,65 @@ fn with_s3_credentials(
         S3Credentials::Instance => &[],
     };
     for (name, key) in required {
-        let value = variable(name).ok_or_else(|| {
-            InvalidStore(format!(
-                "the source in milena.tier.credentials needs the environment variable {name}; \
-                 set it, or choose another source"
-            ))
-        })?;
-        builder = builder.with_config(*key, value.trim());
+        builder = builder.with_config(*key, required_variable(variables, name)?);
     }
     Ok(builder)
 }
 
-fn gcs(config: &CloudConfig, credentials: &GcsCredentials) -> GoogleCloudStorageBuilder {
+fn required_variable(variables: Variables<'_>, name: &str) -> Result<String, InvalidStore> {
+    let value = variables(name).map(|value| value.trim().to_owned());
+    value.filter(|value| !value.is_empty()).ok_or_else(|| {
+        InvalidStore(format!(
+            "the source in milena.tier.credentials needs the environment variable {name}; \
+             set it, or choose another source"
+        ))
+    })
+}
+
+fn gcs(
+    config: &CloudConfig,
+    credentials: &GcsCredentials,
+    variables: Variables<'_>,
+) -> Result<GoogleCloudStorageBuilder, InvalidStore> {
     let mut builder = GoogleCloudStorageBuilder::new().with_bucket_name(&config.bucket);
     if let Some(endpoint) = &config.endpoint {
         builder = builder.with_base_url(endpoint);
     }
-    match credentials {
-        GcsCredentials::Json(json) => builder.with_service_account_key(json),
-        GcsCredentials::File(path) => builder.with_service_account_path(path),
-        GcsCredentials::Instance => builder,
-    }
+    let named = required_variable(variables, "GOOGLE_APPLICATION_CREDENTIALS");
+    Ok(match (credentials, named) {
+        (GcsCredentials::Json(json), _) => builder.with_service_account_key(json),
+        (GcsCredentials::File(path), _) => builder.with_service_account_path(path),
+        (GcsCredentials::Instance, _) | (GcsCredentials::Default, Err(_)) => builder,
+        (GcsCredentials::Environment | GcsCredentials::Default, path) => {
+            builder.with_application_credentials(path?)
+        }
+    })
 }
 
 fn azure(
     config: &CloudConfig,
     account: &str,
     credentials: &AzureCredentials,
-) -> MicrosoftAzureBuilder {
+    variables: Variables<'_>,
+) -> Result<MicrosoftAzureBuilder, InvalidStore> {
     let mut builder = MicrosoftAzureBuilder::new()
         .with_account(account)
         .with_container_name(&config.bucket);
     if let Some(endpoint) = &config.endpoint {
         builder = builder.with_endpoint(endpoint.clone());
     }
-    match credentials {
+    let variable = |name| required_variable(variables, name);
+    Ok(match credentials {
+        AzureCredentials::WorkloadIdentity => {
+            if let Ok(host) = variable("AZURE_AUTHORITY_HOST") {
+                builder = builder.with_authority_host(host.trim_end_matches('/'));
+            }
+            builder
+                .with_credential_type("workload_identity")
+                .with_client_id(variable("AZURE_CLIENT_ID")?)
+                .with_tenant_id(variable("AZURE_TENANT_ID")?)
+                .with_federated_token_file(variable("AZURE_FEDERATED_TOKEN_FILE")?)
+        }
         AzureCredentials::AccountKey(key) => builder
             .with_credential_type("access_key")
             .with_access_key(key),
@@ -184,5 +208,5 @@ fn azure(
             .with_credential_type("sas_token")
             .with_config(AzureConfigKey::SasKey, token),
         AzureCredentials::Instance => builder.with_credential_type("managed_identity"),
-    }
+    })
 }

@@ -107,6 +107,10 @@ pub(super) enum S3Credentials {
 pub(super) enum GcsCredentials {
     Json(String),
     File(String),
+    /// The file that `GOOGLE_APPLICATION_CREDENTIALS` names.
+    Environment,
+    /// That file if the variable is set, and otherwise the instance.
+    Default,
     Instance,
 }
 
@@ -114,6 +118,7 @@ pub(super) enum GcsCredentials {
 pub(super) enum AzureCredentials {
     AccountKey(String),
     SasToken(String),
+    WorkloadIdentity,
     Instance,
 }
 
@@ -334,16 +339,18 @@ impl Values<'_> {
     fn gcs(&self) -> Result<Service, InvalidStore> {
         let source = self.get(CREDENTIALS).or_else(|| {
             let is_default = self.boolean(GCS_DEFAULT) == Some(true);
-            is_default.then(|| "instance".to_owned())
+            is_default.then(|| GCS_DEFAULT.to_owned())
         });
         let credentials = match (source.as_deref(), self.get(GCS_JSON), self.get(GCS_PATH)) {
             (None | Some("static"), Some(json), None) => GcsCredentials::Json(json),
             (None | Some("static"), None, Some(path)) => GcsCredentials::File(path),
+            (Some("environment"), None, None) => GcsCredentials::Environment,
+            (Some(GCS_DEFAULT), None, None) => GcsCredentials::Default,
             (Some("instance"), None, None) => GcsCredentials::Instance,
             _ => {
                 return Err(InvalidStore(format!(
                     "the bucket needs one source of credentials; set {GCS_JSON}, {GCS_PATH} or \
-                     {CREDENTIALS}=instance"
+                     {CREDENTIALS} (environment or instance)"
                 )));
             }
         };
@@ -358,11 +365,12 @@ impl Values<'_> {
         let credentials = match (source.as_deref(), self.get(AZURE_KEY), self.get(AZURE_SAS)) {
             (None | Some("static"), Some(key), None) => AzureCredentials::AccountKey(key),
             (None | Some("static"), None, Some(token)) => AzureCredentials::SasToken(token),
+            (Some("web-identity"), None, None) => AzureCredentials::WorkloadIdentity,
             (Some("instance"), None, None) => AzureCredentials::Instance,
             _ => {
                 return Err(InvalidStore(format!(
                     "the container needs one source of credentials; set {AZURE_KEY}, {AZURE_SAS} \
-                     or {CREDENTIALS}=instance"
+                     or {CREDENTIALS} (web-identity or instance)"
                 )));
             }
         };
