@@ -18,7 +18,7 @@ const KINDS: &[&str] = &[
     "sasl.",
     "connections.max.reauth.ms",
     "milena.oauth.",
-    "milena.ssl.crl.location",
+    "milena.ssl.",
 ];
 
 /// Returns the key in a prefixed name: the suffix after the first dot at which a per-listener key

@@ -40,6 +40,8 @@ pub(super) enum Source {
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct TlsSettings {
     pub(super) keystore: Source,
+    /// The private key of a keystore that has only certificates.
+    pub(super) key: Source,
     pub(super) keystore_password: Option<String>,
     pub(super) key_password: Option<String>,
     pub(super) truststore: Source,
@@ -107,6 +109,7 @@ impl TlsSettings {
         let is = |key: &str| text(key).is_some_and(|text| text.trim().eq_ignore_ascii_case("true"));
         Ok(TlsSettings {
             keystore,
+            key: text(KEY).map_or(Ok(Source::Unset), |path| file(KEY, &path))?,
             keystore_password: value("ssl.keystore.password"),
             key_password: value("ssl.key.password"),
             truststore,
@@ -125,7 +128,7 @@ impl TlsSettings {
 
     /// The files that the settings name.
     pub(super) fn files(&self) -> impl Iterator<Item = &PathBuf> {
-        let sources = [&self.keystore, &self.truststore, &self.crl];
+        let sources = [&self.keystore, &self.key, &self.truststore, &self.crl];
         sources.into_iter().filter_map(|source| match source {
             Source::File(path) => Some(path),
             Source::Unset | Source::Text(_) => None,
@@ -134,6 +137,7 @@ impl TlsSettings {
 }
 
 pub(super) const KEYSTORE: &str = "ssl.keystore.location";
+pub(super) const KEY: &str = "milena.ssl.key.location";
 pub(super) const TRUSTSTORE: &str = "ssl.truststore.location";
 pub(super) const CRL: &str = "milena.ssl.crl.location";
 
@@ -315,7 +319,7 @@ mod tests {
 
     #[test]
     fn a_key_given_as_a_location_is_not_repeated() {
-        for key in [KEYSTORE, TRUSTSTORE, CRL] {
+        for key in [KEYSTORE, KEY, TRUSTSTORE, CRL] {
             let error = read(&[(key, "-----BEGIN PRIVATE KEY----- hush")]).unwrap_err();
             assert!(error.contains(key) && !error.contains("hush"), "{error}");
         }

@@ -14,7 +14,7 @@ use rustls::sign::CertifiedKey;
 
 use super::TlsError;
 use super::rejection::{SUPPORTED_KEYS, unsupported_key};
-use super::settings::{CRL, KEYSTORE, Source, TRUSTSTORE, TlsSettings};
+use super::settings::{CRL, KEY, KEYSTORE, Source, TRUSTSTORE, TlsSettings};
 use super::trust::TrustStore;
 use milena_security::certificate::Certificate;
 use milena_security::keystore::{KeyEntry, Keystore, Passwords, PrivateKey};
@@ -109,15 +109,22 @@ pub(super) fn own_key(settings: &TlsSettings) -> Result<Option<Arc<CertifiedKey>
         store: settings.keystore_password.as_deref(),
         key: settings.key_password.as_deref(),
     };
-    let Some(store) = open(KEYSTORE, &settings.keystore, passwords)? else {
+    let Some(chain) = read(KEYSTORE, &settings.keystore)? else {
         return Ok(None);
     };
     let refuse = |reason: String| refused(KEYSTORE, &settings.keystore, reason);
-    let entry = store
-        .keys
-        .into_iter()
-        .next()
-        .ok_or_else(|| refuse("it has no private key".to_owned()))?;
+    let mut store = Keystore::open(&chain, passwords).map_err(|error| refuse(error.to_string()))?;
+    if store.keys.is_empty()
+        && let Some(key) = read(KEY, &settings.key)?
+    {
+        store = Keystore::open(&[key, chain].join(&b'\n'), passwords)
+            .map_err(|error| refused(KEY, &settings.key, error.to_string()))?;
+    }
+    let entry = store.keys.into_iter().next().ok_or_else(|| {
+        refuse(format!(
+            "it has no private key; add one, or name its file in {KEY}"
+        ))
+    })?;
     certified(entry).map(Some).map_err(refuse)
 }
 
@@ -164,9 +171,11 @@ pub(super) fn trusted(settings: &TlsSettings) -> Result<Option<TrustStore>, TlsE
         key: None,
     };
     let revoked = revoked(settings)?;
-    let Some(store) = open(TRUSTSTORE, &settings.truststore, passwords)? else {
+    let Some(bytes) = read(TRUSTSTORE, &settings.truststore)? else {
         return Ok(None);
     };
+    let store = Keystore::open(&bytes, passwords)
+        .map_err(|error| refused(TRUSTSTORE, &settings.truststore, error.to_string()))?;
     let trusted = TrustStore::new(store.anchors(), revoked);
     if trusted.is_empty() {
         let reason = "it contains no usable certificate".to_owned();
@@ -207,21 +216,14 @@ fn refused(key: &'static str, source: &Source, reason: String) -> TlsError {
     TlsError::File { key, file, reason }
 }
 
-fn open(
-    key: &'static str,
-    source: &Source,
-    passwords: Passwords<'_>,
-) -> Result<Option<Keystore>, TlsError> {
-    let bytes = match source {
-        Source::Unset => return Ok(None),
-        Source::Text(text) => text.clone().into_bytes(),
-        Source::File(path) => {
-            read_file(path).map_err(|error| refused(key, source, error.to_string()))?
-        }
-    };
-    Keystore::open(&bytes, passwords)
-        .map(Some)
-        .map_err(|error| refused(key, source, error.to_string()))
+fn read(key: &'static str, source: &Source) -> Result<Option<Vec<u8>>, TlsError> {
+    match source {
+        Source::Unset => Ok(None),
+        Source::Text(text) => Ok(Some(text.clone().into_bytes())),
+        Source::File(path) => read_file(path)
+            .map(Some)
+            .map_err(|error| refused(key, source, error.to_string())),
+    }
 }
 
 fn read_file(path: &Path) -> io::Result<Vec<u8>> {

@@ -26,6 +26,8 @@ pub(super) const KEYS: &[ConfigKey] = &[
     password("ssl.keystore.certificate.chain")
         .per_listener()
         .doc("This broker's certificate chain in PEM format, used with `ssl.keystore.key`."),
+    unset("milena.ssl.key.location", ConfigType::String)
+        .doc("The path of a private key in PEM format, for an `ssl.keystore.location` that has only the certificate chain. Both files are reloaded when they change."),
     password("ssl.key.password")
         .per_listener()
         .doc("The password of the private key, if the key is encrypted."),
