@@ -25,17 +25,13 @@ COPY --from=build /files /
 
 FROM $BASE
 LABEL org.opencontainers.image.title=Milena org.opencontainers.image.licenses=Apache-2.0
-# CA certificates verify an OAuth issuer or an object store.
-RUN test -f /etc/ssl/certs/ca-certificates.crt \
-    || (apt-get update && apt-get install --yes --no-install-recommends ca-certificates && rm -r /var/lib/apt/lists/*)
+# CA certificates verify an OAuth issuer or an object store, and health checks use nc.
+RUN test -f /etc/ssl/certs/ca-certificates.crt -a -x /usr/bin/nc \
+    || (apt-get update && apt-get install --yes --no-install-recommends ca-certificates netcat-openbsd && rm -r /var/lib/apt/lists/*)
 COPY --from=files /bin/milena /usr/local/bin/milena
 COPY --from=files /share/doc/milena /usr/local/share/doc/milena
-COPY config/container/run /etc/kafka/docker/run
-# Health checks and init containers call Kafka's scripts by name.
-RUN mkdir --parents /opt/kafka/bin /etc/kafka/secrets && milena link-scripts /opt/kafka/bin
-# The user of Apache Kafka's image, so that volumes created by that image are writable.
-RUN useradd --uid 1000 --no-create-home appuser \
-    && install --directory --owner=appuser /var/lib/kafka/data /bitnami/kafka /bitnami/kafka/data
+COPY config/container /tmp/container
+RUN /tmp/container/install && rm -r /tmp/container
 # Kubernetes can verify runAsNonRoot only for a numeric id.
 USER 1000
 WORKDIR /var/lib/kafka
@@ -48,6 +44,9 @@ ENV MILENA_DEFAULT_LISTENERS=PLAINTEXT://:9092 \
     MILENA_DEFAULT_LOG_DIRS=/var/lib/kafka/data \
     MILENA_DEFAULT_MILENA_HTTP_LISTENER=0.0.0.0:9404 \
     MILENA_DEFAULT_MILENA_REGISTRY_LISTENER=0.0.0.0:8081 \
-    MILENA_CONFIG_FILES=/mnt/shared/config/server.properties:/bitnami/kafka/config/server.properties
+    MILENA_CONFIG_FILES=/mnt/shared/config/server.properties:/bitnami/kafka/config/server.properties \
+    MILENA_VOLUMES=/bitnami/kafka/data:/kafka/data:/tmp/kraft-combined-logs:/tmp/kafka-logs \
+    MILENA_BITNAMI_CONFIG=/bitnami/kafka/config:/opt/bitnami/kafka/config \
+    MILENA_ENV_FILE=/etc/kafka/kafka.properties
 ENTRYPOINT ["/etc/kafka/docker/run"]
 HEALTHCHECK --start-period=1m CMD ["bash", "-c", "exec 3<>/dev/tcp/127.0.0.1/9404 && printf 'GET /health/ready HTTP/1.0\\r\\n\\r\\n' >&3 && read -r _ status _ <&3 && [ \"$status\" = 200 ]"]

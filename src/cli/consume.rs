@@ -7,6 +7,7 @@
 mod bounds;
 mod decoding;
 mod format;
+mod start;
 mod template;
 mod watchdog;
 
@@ -21,6 +22,7 @@ use clap::Args;
 use self::bounds::{END_CHECK_INTERVAL, Ends};
 use self::decoding::{Decoding, Need};
 pub(super) use self::format::Formatter;
+use self::start::Position;
 use self::watchdog::{Interruption, Watchdog, partitions_of};
 use super::selection::{missing, select};
 use super::session::{self, Done, Failure, Session, SessionArguments};
@@ -66,6 +68,12 @@ pub(super) struct ConsumeArguments {
     /// Start offset in the partition: earliest, latest or a number [default: latest]
     #[arg(long, value_name = "OFFSET", conflicts_with = "from_beginning")]
     offset: Option<String>,
+    /// Start in each partition, as in kcat and rpk: beginning, end, OFFSET, -COUNT before the end,
+    /// or s@TIME. e@TIME and :end also set where to stop
+    #[arg(short = 'o', value_name = "START", allow_hyphen_values = true, conflicts_with_all = ["offset", "since", "last", "from_beginning"])]
+    start: Vec<String>,
+    #[arg(skip)]
+    position: Option<Position>,
     /// Start at a time: an age such as 15m, 2h or 7d, a time such as 2026-01-31T12:00:00 (UTC
     /// unless it has an offset), or milliseconds since 1970
     #[arg(long, value_name = "TIME", value_parser = bounds::parse_since, conflicts_with_all = ["group", "from_beginning", "offset"])]
@@ -75,7 +83,7 @@ pub(super) struct ConsumeArguments {
     last: Option<usize>,
     /// Exit at the current end of the partitions. Without another start, implies --from-beginning
     // These abbreviations would be ambiguous because of --until.
-    #[arg(long, aliases = ["u", "un", "unt", "unti"])]
+    #[arg(short = 'e', long, aliases = ["u", "un", "unt", "unti"])]
     until_end: bool,
     /// Like --until-end, but stop before the first record from this time on. See --since for its forms
     #[arg(long, value_name = "TIME", value_parser = bounds::parse_since)]
@@ -85,7 +93,7 @@ pub(super) struct ConsumeArguments {
     )]
     until: Option<Option<Timestamp>>,
     /// Exit after this many records
-    #[arg(short = 'n', long, value_name = "COUNT")]
+    #[arg(short = 'n', short_alias = 'c', long, value_name = "COUNT")]
     max_messages: Option<u64>,
     /// Exit if no record arrives within this many milliseconds
     #[arg(long, value_name = "MS")]
@@ -115,8 +123,11 @@ pub(super) struct ConsumeArguments {
 pub(super) struct FormatterArguments {
     /// Print each record with a format string, such as '%o %k %s\n': %t topic, %p partition, %o
     /// offset, %k key, %s value, %K and %S their lengths, %h headers, %T timestamp, %d date
-    #[arg(long, value_name = "FORMAT", conflicts_with = "formatter")]
+    #[arg(short, long, value_name = "FORMAT", conflicts_with = "formatter")]
     format: Option<String>,
+    /// Print the key and this separator before each value, as in kcat
+    #[arg(short = 'K', value_name = "SEPARATOR", conflicts_with = "format")]
+    key_separator: Option<String>,
     /// Record formatter: Default or, for internal topics, Offsets, GroupMetadata, ConsumerGroup or
     /// TransactionLog. Kafka's class names are accepted too
     #[arg(long, value_name = "CLASS", default_value = "Default")]
@@ -149,7 +160,13 @@ impl FormatterArguments {
         is_search: bool,
     ) -> Result<Formatter, String> {
         let file = self.formatter_config.as_deref();
-        let properties = properties_of(file, &self.formatter_property)?;
+        let mut given = Vec::new();
+        if let Some(separator) = &self.key_separator {
+            given.extend(["print.key=true", "null.literal="].map(str::to_owned));
+            given.push(format!("key.separator={separator}"));
+        }
+        given.extend_from_slice(&self.formatter_property);
+        let properties = properties_of(file, &given)?;
         let decodes = self.key_deserializer.is_some() || self.value_deserializer.is_some();
         if session.is_json() && (decodes || !properties.is_empty()) {
             return Err(
@@ -174,6 +191,11 @@ impl FormatterArguments {
         }
         formatter.emulate(&self.formatter)?;
         if let Some(format) = &self.format {
+            if format == "json" {
+                return Err(
+                    "--format takes a format string; for JSON, use --output json".to_owned(),
+                );
+            }
             if session.is_json() {
                 return Err("--format cannot be combined with --output json".to_owned());
             }
@@ -195,7 +217,17 @@ impl FormatterArguments {
 }
 
 /// Runs `milena consume`.
-pub(super) fn run(arguments: &ConsumeArguments) -> ExitCode {
+pub(super) fn run(mut arguments: ConsumeArguments) -> ExitCode {
+    match arguments.apply_starts() {
+        Ok(position) => consume(&ConsumeArguments {
+            position,
+            ..arguments
+        }),
+        Err(message) => super::fail(&message),
+    }
+}
+
+fn consume(arguments: &ConsumeArguments) -> ExitCode {
     session::run(&arguments.session, &[], async |session| {
         let filter = arguments.filter()?;
         let formatter = arguments.formatting.formatter(session, filter.is_some())?;
@@ -207,6 +239,7 @@ pub(super) fn run(arguments: &ConsumeArguments) -> ExitCode {
         }
         let has_range = filter.is_some()
             || arguments.partition.is_some()
+            || arguments.position.is_some()
             || arguments.since.or(until).is_some()
             || arguments.last.is_some();
         let has_group = arguments.group.is_some() || session.has_setting("group.id") && !has_range;
@@ -344,6 +377,9 @@ impl ConsumeArguments {
         }
         let first = partitions.first().cloned();
         consumer.assign(partitions.to_vec()).await?;
+        if let Some(position) = self.position {
+            position.seek(consumer, partitions).await?;
+        }
         if self.since.is_some() {
             for (partition, offset) in bounds::offsets_at(consumer, partitions, self.since).await? {
                 consumer.seek(&partition, offset).await?;

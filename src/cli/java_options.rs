@@ -47,7 +47,7 @@ pub(super) fn client_login(mechanism: Mechanism) -> Result<Option<String>, Strin
     }
 }
 
-fn load(path: &Path, properties: &BTreeMap<String, String>) -> Result<JaasFile, String> {
+pub(super) fn load(path: &Path, properties: &BTreeMap<String, String>) -> Result<JaasFile, String> {
     let bytes = read_file(path).map_err(|error| error.to_string())?;
     let text =
         encoding::decode(&bytes).map_err(|(line, problem)| format!("line {line}: {problem}"))?;

@@ -75,11 +75,6 @@ const UNSUPPORTED_OPTIONS: &[(&str, &[&str], &str)] = &[
         "ZooKeeper is not used; pass a broker address with --bootstrap-server HOST:9092",
     ),
     (
-        "--broker-list",
-        &["log-dirs", "reassign"],
-        "use --bootstrap-server with the same addresses",
-    ),
-    (
         "--new-consumer",
         &[],
         "omit this option; the old consumer no longer exists",
@@ -117,6 +112,10 @@ const UNSUPPORTED_OPTIONS: &[(&str, &[&str], &str)] = &[
     ("--value-decoder-class", &[], JAVA_ONLY),
 ];
 
+/// Other tools' names for `--bootstrap-server`. As aliases, they would make abbreviations such as
+/// `--broker` ambiguous.
+const ADDRESS_OPTIONS: [&str; 2] = ["brokers", "broker-list"];
+
 const JAVA_ONLY: &str =
     "omit this option; it requires Java classes that only Kafka's own script can load";
 
@@ -140,11 +139,11 @@ pub(super) fn words(
     if words
         .iter()
         .filter_map(text)
-        .any(|word| one_dash_name(&word).is_some())
+        .any(|word| one_dash_name(&word).is_some() || word.starts_with("--broker"))
     {
         // This adds the global options and --help to each subcommand.
         root.build();
-        add_second_dashes(&mut words, &root);
+        rename_options(&mut words, &root);
     }
     let commands: Vec<&str> = root.get_subcommands().map(Command::get_name).collect();
     let command = words.get(1).and_then(text).unwrap_or_default();
@@ -177,8 +176,9 @@ fn one_dash_name(word: &str) -> Option<&str> {
     (name.len() > 2 && !name.starts_with('-')).then_some(name)
 }
 
-/// Rewrites `-topic` to `--topic`. Kafka's option parser accepts both, and abbreviations of both.
-fn add_second_dashes(words: &mut [OsString], root: &Command) {
+/// Rewrites `-topic` to `--topic`, because Kafka's option parser accepts both, and abbreviations of
+/// both. Also replaces [`ADDRESS_OPTIONS`] where they have no other meaning.
+fn rename_options(words: &mut [OsString], root: &Command) {
     let mut command = root;
     let mut is_value = false;
     for word in words.iter_mut().skip(1) {
@@ -198,6 +198,13 @@ fn add_second_dashes(words: &mut [OsString], root: &Command) {
             continue;
         };
         let option = find_option(command, name);
+        let (bare, value) = text.split_at(text.find('=').unwrap_or(text.len()));
+        let bare = bare.trim_start_matches('-');
+        if ADDRESS_OPTIONS.contains(&bare) && find_option(command, bare).is_none() {
+            *word = format!("--bootstrap-server{value}").into();
+            is_value = value.is_empty();
+            continue;
+        }
         let is_unsupported = UNSUPPORTED_OPTIONS
             .iter()
             .any(|(old, ..)| old[2..] == *name);
@@ -337,8 +344,23 @@ mod tests {
     fn removed_options_name_their_replacement() {
         let error = rewritten("milena topics --list --zookeeper=here:2181").unwrap_err();
         assert!(error.contains("--bootstrap-server"), "{error}");
-        assert!(rewritten("milena groups --broker-list a:1").is_err());
-        assert!(rewritten("milena log-dirs --broker-list 1,2").is_ok());
+    }
+
+    #[test]
+    fn other_names_for_the_address_apply_where_they_have_no_meaning() {
+        for (given, expected) in [
+            ("groups --broker-list a", "groups --bootstrap-server a"),
+            (
+                "configs --brokers=a --broker 1",
+                "configs --bootstrap-server=a --broker 1",
+            ),
+            ("log-dirs --broker-list=1,2", "log-dirs --broker-list=1,2"),
+        ] {
+            assert_eq!(
+                rewritten(&format!("milena {given}")),
+                Ok(format!("milena {expected}"))
+            );
+        }
     }
 
     #[test]

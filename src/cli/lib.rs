@@ -21,7 +21,9 @@ mod dump_log;
 mod dump_records;
 mod elect_leaders;
 mod ephemeral;
+mod expected_peers;
 mod features;
+mod foreign_settings;
 mod format;
 mod groups;
 mod health;
@@ -62,6 +64,7 @@ mod table;
 mod terminal;
 mod topics;
 mod transactions;
+mod units;
 mod users;
 mod verifiable;
 mod verify_bucket;
@@ -375,7 +378,7 @@ fn run(arguments: Arguments) -> ExitCode {
         Some(Command::Produce(arguments)) => produce::run(&arguments),
         Some(Command::Perf { action }) => perf::run(&action),
         Some(Command::VerifiableProducer(arguments)) => verifiable::producer::run(&arguments),
-        Some(Command::Consume(arguments)) => consume::run(&arguments),
+        Some(Command::Consume(arguments)) => consume::run(*arguments),
         Some(Command::ShareConsume(arguments)) => share_consume::run(&arguments),
         Some(Command::Schemas(arguments)) => schemas::run(&arguments),
         Some(Command::Balance(arguments)) => balance::run(&arguments),

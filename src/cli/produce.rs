@@ -20,7 +20,7 @@ use clap::{Args, ValueEnum};
 
 use self::encoding::{Encoders, SchemaArguments};
 use self::import::Import;
-use self::input::Item;
+use self::input::{Framing, Item};
 use self::lines::LineReader;
 use super::session::{self, Done, Failure, Session, SessionArguments};
 use super::signals::StopSignals;
@@ -66,6 +66,15 @@ pub(super) struct ProduceArguments {
     /// With --input json, choose partitions by key instead of keeping those in the input
     #[arg(long)]
     ignore_partitions: bool,
+    /// With --input json, give the records the current time instead of their timestamps
+    #[arg(long)]
+    new_timestamps: bool,
+    /// Take the text before this separator as the key, as in kcat
+    #[arg(short = 'K', value_name = "SEPARATOR")]
+    key_separator: Option<String>,
+    /// Layout of the lines, as in rpk, such as '%k %v\n'
+    #[arg(short = 'f', value_name = "FORMAT", conflicts_with = "key_separator")]
+    layout: Option<String>,
     /// Line parsing property, such as parse.key=true, key.separator=:, parse.headers=true or
     /// null.marker=NULL (repeatable)
     #[arg(long, alias = "property", value_name = "KEY=VALUE")]
@@ -126,6 +135,31 @@ fn header(text: &str) -> Result<(String, String), &'static str> {
 }
 
 impl ProduceArguments {
+    /// Returns the reader properties, with those that `-K` and `-f` stand for.
+    fn reader_properties(&self) -> Result<Vec<(String, String)>, String> {
+        let separator = match self.layout.as_deref().map(|it| it.trim_end_matches("\\n")) {
+            None => self.key_separator.as_deref(),
+            Some("%v") => None,
+            Some(layout) => {
+                let between = layout
+                    .strip_prefix("%k")
+                    .and_then(|it| it.strip_suffix("%v"));
+                Some(between.filter(|it| !it.is_empty() && !it.contains('%')).ok_or(
+                    "-f supports only '%v\\n' and '%k SEPARATOR %v\\n'; for more fields, use --input json",
+                )?)
+            }
+        };
+        let mut given = Vec::new();
+        if let Some(separator) = separator {
+            given.push("parse.key=true".to_owned());
+            given.push(format!("key.separator={separator}"));
+            // kcat sends a line without the separator as a value.
+            given.push(format!("ignore.error={}", self.key_separator.is_some()));
+        }
+        given.extend_from_slice(&self.reader_property);
+        properties_of(self.reader_config.as_deref(), &given)
+    }
+
     fn settings(&self) -> Vec<(&'static str, &str)> {
         let tuning = &self.tuning;
         let keys = [
@@ -149,8 +183,7 @@ impl ProduceArguments {
 /// Runs `milena produce`.
 pub(super) fn run(arguments: &ProduceArguments) -> ExitCode {
     session::run(&arguments.session, &[], async |session| {
-        let file = arguments.reader_config.as_deref();
-        let properties = properties_of(file, &arguments.reader_property)?;
+        let properties = arguments.reader_properties()?;
         if arguments.input != InputFormat::Lines && !properties.is_empty() {
             return Err("reader properties apply only to --input lines".into());
         }
@@ -204,7 +237,16 @@ impl LineSender<'_> {
     async fn run(self, session: &Session, producer: Producer) -> Done {
         let limit = producer.max_request_size();
         let (mut checked, mut source) = match self.arguments.input {
-            InputFormat::Lines => (VecDeque::new(), input::read_ahead(limit, false)),
+            InputFormat::Lines
+                if self.encoders.applies_to(Part::Value)
+                    && self.reader == LineReader::default() =>
+            {
+                (
+                    VecDeque::new(),
+                    input::read_ahead(limit, Framing::Documents),
+                )
+            }
+            InputFormat::Lines => (VecDeque::new(), input::read_ahead(limit, Framing::Lines)),
             InputFormat::Json => self.import.open(limit).await?,
             InputFormat::Whole => (VecDeque::new(), input::read_whole(limit)),
         };

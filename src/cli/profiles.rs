@@ -5,7 +5,7 @@
 //! default profile is not used when an address is given in another way, and no profile is used with
 //! the default address. So no command or login reaches another cluster by accident.
 
-mod librdkafka;
+pub(super) mod librdkafka;
 
 use std::fs;
 use std::io::{self, Write as _};
@@ -296,17 +296,20 @@ pub(super) fn run(arguments: &ProfilesArguments) -> ExitCode {
 }
 
 /// Returns the settings of the profile and the environment, followed by those of the command line,
-/// and the source of their address. `profile` is the value of `--profile`, which takes precedence
+/// and the source of their address. `foreign` are those of `-X`. `profile` is the value of `--profile`, which takes precedence
 /// over the environment.
 pub(super) fn complete(
     profile: Option<&str>,
+    foreign: Settings,
     given: Settings,
 ) -> Result<(Settings, AddressSource), String> {
     let environment: Settings = VARIABLES
         .iter()
         .filter_map(|(name, key)| Some(((*key).to_owned(), variable(name)?)))
         .collect();
-    let has_address = address(&given).or(address(&environment)).is_some();
+    let has_address = [&given, &foreign, &environment]
+        .iter()
+        .any(|it| address(it).is_some());
     let default = || {
         Profiles::of_user()
             .ok()
@@ -325,6 +328,7 @@ pub(super) fn complete(
         let position = usize::from(profile.is_some());
         layers.insert(position, (stored, AddressSource::Profile(name)));
     }
+    layers.push((foreign, AddressSource::CommandLine));
     let mut source = AddressSource::Default;
     let mut settings = Settings::new();
     for (layer, origin) in layers {

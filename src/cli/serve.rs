@@ -17,14 +17,14 @@ use super::service::ServiceManager;
 use super::signals::{HANGUP, StopSignals};
 use super::sources::SourceArguments;
 use super::{ServeArguments, daemon, fail, host, values_set};
-use milena_config::console::ConsoleConfig;
 use milena_config::memory::is_lowered;
-use milena_config::registry::{self, RegistryConfig};
+use milena_config::registry;
 use milena_config::{Notice, ServerConfig};
 use milena_server::broker::connection_limits::connections_beside_logs;
 use milena_server::broker::{Broker, BrokerHandle, Environment};
 use milena_telemetry::log_levels::LogLevels;
 use milena_telemetry::log_setup;
+use milena_wire::model::BrokerId;
 
 /// Precedes the URL of the web console in the ready line.
 pub(super) const CONSOLE_AT: &str = "console at ";
@@ -32,9 +32,6 @@ pub(super) const CONSOLE_AT: &str = "console at ";
 pub(super) const REGISTRY_AT: &str = "schema registry at ";
 /// A connection limit below this is logged as a warning even if `max.connections` is not set.
 const FEW_CONNECTIONS: usize = 1000;
-
-/// The messages of Apache Kafka that Testcontainers and start scripts wait for.
-const KAFKA_READY_MESSAGES: &str = "Transitioning from RECOVERY to RUNNING; Kafka Server started";
 
 /// Runs a broker until it receives a stop signal or fails.
 pub(super) fn run(mut arguments: ServeArguments) -> ExitCode {
@@ -147,46 +144,35 @@ async fn serve(
         Ok(signals) => signals,
         Err(error) => return fatal(&format!("cannot install signal handlers: {error}")),
     };
-    let directories: Vec<String> = config
-        .log_dirs
-        .directories
-        .iter()
-        .map(|directory| directory.display().to_string())
-        .collect();
-    // A controller-only node has no other listeners to show.
-    let controllers = config.listeners.controller.iter().map(ToString::to_string);
-    let controllers: Vec<String> = if config.listeners.open.is_empty() {
-        controllers.collect()
-    } else {
-        Vec::new()
+    // BROKER_LOGGER resources control this process's log levels.
+    let environment = Environment {
+        log_levels: Some(levels),
+        ..Environment::system()
     };
-    let node = config.node.id;
-    let console = config.console();
-    let registry = config.registry();
+    let mut topics = match sources.image().prepare(&config, &environment) {
+        Ok(topics) => topics,
+        Err(message) => return fatal(&message),
+    };
+    let problems = environment.metrics.problems.clone();
     let started = tokio::select! {
-        started = start(config, levels) => started,
+        started = Broker::start(config.clone(), environment) => started,
+        never = manager.report_awaited_nodes(&problems) => match never {},
         (name, status) = signals.next() => {
             log::warn!("received {name} before the broker was ready; exiting immediately");
-            return ExitCode::from(status);
+            // A service manager takes any other status for a failure of the unit.
+            let is_stop = manager.is_present() && name != HANGUP;
+            return ExitCode::from(if is_stop { 0 } else { status });
         }
     };
     let broker = match started {
         Ok(broker) => broker,
-        Err(message) => return fatal(&message),
+        Err(error) => return fatal(&error.to_string()),
     };
-    let ready = ready_line(&broker, controllers, console, registry, &directories);
-    if !(std::io::stdout().is_terminal() && std::io::stderr().is_terminal()) {
-        log::info!("{ready}");
-    }
-    log::info!("node {node}: {KAFKA_READY_MESSAGES}");
-    // A closed standard output must not stop the broker.
-    let _ = writeln!(std::io::stdout().lock(), "{ready}");
-    if std::io::stdout().is_terminal()
-        && let Some(steps) = next_steps(&broker)
-    {
-        let _ = writeln!(std::io::stdout().lock(), "{steps}");
-    }
-    manager.ready();
+    topics.create(&broker).await;
+    let ready = ready_line(&broker, &config);
+    announce(&broker, &ready, config.node.id, sources.env);
+    drop(config);
+    manager.ready(&ready);
     let name = loop {
         let (name, _) = tokio::select! {
             fatal = broker.failed() => {
@@ -195,6 +181,7 @@ async fn serve(
                 log::error!("{fatal}");
                 std::process::exit(1)
             }
+            never = topics.keep_creating(&broker) => match never {},
             signal = signals.next() => signal,
         };
         if name != HANGUP || !manager.is_present() {
@@ -202,20 +189,43 @@ async fn serve(
         }
         manager.reloading();
         reload(&broker, sources);
-        manager.ready();
+        manager.ready(&ready);
     };
     manager.stopping();
     stop(broker, signals, name).await
 }
 
+/// Logs and prints that the broker is ready.
+fn announce(broker: &BrokerHandle, ready: &str, node: BrokerId, is_container: bool) {
+    if !(std::io::stdout().is_terminal() && std::io::stderr().is_terminal()) {
+        log::info!("{ready}");
+    }
+    // The messages of Apache Kafka that Testcontainers and start scripts wait for.
+    let of_kafka = format!(
+        "[KafkaServer id={node}] started; Transitioning from RECOVERY to RUNNING; Kafka Server started"
+    );
+    log::info!("{of_kafka}");
+    let mut output = std::io::stdout().lock();
+    // A closed standard output must not stop the broker.
+    let _ = writeln!(output, "{ready}");
+    if is_container {
+        let _ = writeln!(output, "{of_kafka}");
+    }
+    if output.is_terminal()
+        && let Some(steps) = next_steps(broker)
+    {
+        let _ = writeln!(output, "{steps}");
+    }
+}
+
 /// Formats the line that reports a successful start.
-fn ready_line(
-    broker: &BrokerHandle,
-    controllers: Vec<String>,
-    console: Option<ConsoleConfig>,
-    registry: Option<RegistryConfig>,
-    directories: &[String],
-) -> String {
+fn ready_line(broker: &BrokerHandle, config: &ServerConfig) -> String {
+    let directories = config.log_dirs.directories.iter();
+    let directories: Vec<String> = directories.map(|it| it.display().to_string()).collect();
+    // A controller-only node has no other listeners to show.
+    let controllers = (config.listeners.controller.iter())
+        .filter(|_| config.listeners.open.is_empty())
+        .map(ToString::to_string);
     let listening = broker
         .listening()
         .into_iter()
@@ -223,10 +233,12 @@ fn ready_line(
     let http = broker.http_address();
     let http = http.map(|address| format!("http://{address}"));
     let listening: Vec<String> = listening.chain(controllers).chain(http).collect();
-    let console = console
+    let console = config
+        .console()
         .zip(broker.console_address())
         .map(|(console, address)| format!("{CONSOLE_AT}{}, ", console.url(address)));
-    let registry = registry
+    let registry = config
+        .registry()
         .zip(broker.registry_address())
         .map(|(registry, address)| format!("{REGISTRY_AT}{}, ", registry.https.url(address)));
     format!(
@@ -294,17 +306,6 @@ async fn stop(broker: BrokerHandle, mut signals: StopSignals, name: &str) -> Exi
             std::process::exit(i32::from(status))
         }
     }
-}
-
-/// Starts a broker whose BROKER_LOGGER resources control this process's log levels.
-async fn start(config: ServerConfig, levels: Arc<LogLevels>) -> Result<BrokerHandle, String> {
-    let environment = Environment {
-        log_levels: Some(levels),
-        ..Environment::system()
-    };
-    Broker::start(config, environment)
-        .await
-        .map_err(|error| error.to_string())
 }
 
 #[cfg(test)]

@@ -3,9 +3,16 @@
 //! Used by `serve`. systemd passes a socket in NOTIFY_SOCKET to units with `Type=notify`; without
 //! it, notifications do nothing. A failed notification never stops the broker.
 
+use std::convert::Infallible;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
+
+use milena_telemetry::problems::Problems;
+use milena_wire::model::shown;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The notification socket of the service manager, if there is one.
 pub(super) struct ServiceManager(Option<UnixDatagram>);
@@ -28,9 +35,20 @@ impl ServiceManager {
         self.0.is_some()
     }
 
-    /// Reports that the broker is serving clients.
-    pub(super) fn ready(&self) {
-        self.notify("READY=1");
+    /// Reports that the broker is serving clients, with a line for `systemctl status`.
+    pub(super) fn ready(&self, status: &str) {
+        self.notify(&format!("READY=1\nSTATUS={}", shown(status)));
+    }
+
+    /// Reports which nodes a starting one waits for. That counts as ready, because an operator or a
+    /// script starts the next node only after `systemctl start` has returned.
+    pub(super) async fn report_awaited_nodes(&self, problems: &Problems) -> Infallible {
+        loop {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            if let Some(description) = problems.take_awaited_nodes() {
+                self.ready(&description);
+            }
+        }
     }
 
     /// Reports that a reload has started. [`ready`](ServiceManager::ready) reports its end.

@@ -19,7 +19,7 @@ use clap::{Args, ValueEnum};
 
 use super::table::Table;
 use super::terminal::{HEADER, escape_controls, escape_json_controls, styled};
-use super::{fail, java_options, warn};
+use super::{fail, foreign_settings, java_options, warn};
 use crate::client_properties::{CONTROLLERS, SERVERS, address, last_value};
 use crate::client_properties::{properties_of, read_file, warn_about_ignored};
 use crate::profiles::{self, AddressSource};
@@ -43,7 +43,7 @@ const UNDECIDED: u8 = 3;
 /// The options that all client commands share.
 #[derive(Debug, Args)]
 pub(super) struct SessionArguments {
-    /// Comma-separated broker addresses to connect to [default: $MILENA_BOOTSTRAP_SERVER, the profile's,
+    /// Comma-separated broker addresses, by default on port 9092; also --brokers [default: $MILENA_BOOTSTRAP_SERVER, the profile's,
     /// or localhost:9092]
     // These abbreviations would be ambiguous because of --bootstrap-controller.
     #[arg(
@@ -84,6 +84,14 @@ pub(super) struct SessionArguments {
         global = true
     )]
     command_property: Vec<String>,
+    /// Client setting as in kcat or rpk, such as sasl.username=alice or user=alice (repeatable)
+    #[arg(
+        short = 'X',
+        value_name = "KEY=VALUE",
+        help_heading = "Client options",
+        global = true
+    )]
+    foreign_setting: Vec<String>,
     /// Output format
     #[arg(
         long,
@@ -233,7 +241,10 @@ impl SessionArguments {
             settings.push((SERVERS.to_owned(), String::new()));
             settings.push((CONTROLLERS.to_owned(), controller.clone()));
         }
-        let (mut settings, source) = profiles::complete(self.profile.as_deref(), settings)?;
+        let foreign = foreign_settings::translate(&self.foreign_setting)?;
+        let (mut settings, source) =
+            profiles::complete(self.profile.as_deref(), foreign, settings)?;
+        foreign_settings::add_default_ports(&mut settings);
         warn_about_ignored(&settings);
         add_jaas_file_login(&mut settings)?;
         Ok((settings, source))

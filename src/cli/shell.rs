@@ -13,7 +13,7 @@ use super::session::{self, Done, Failure, Session, SessionArguments};
 
 const HELP: &str = "\
 ls [PATH]     list a directory
-cat PATH      print a file
+cat PATH      print a file; also get
 tree [PATH]   print a directory recursively, with file contents
 cd [PATH]     change the current directory
 pwd           print the current directory
@@ -83,7 +83,7 @@ async fn execute(session: &Session, current: &mut Vec<String>, line: &str) -> Do
     let path = resolve(current, words.next().unwrap_or("."));
     match command {
         "ls" => session.print(&listing(&find(session, &path).await?, &path)),
-        "cat" => match find(session, &path).await? {
+        "cat" | "get" => match find(session, &path).await? {
             Node::File(value) => session.print(&format!("{}\n", text(&value))),
             Node::Directory(_) => return Err(format!("/{} is a directory", path.join("/")).into()),
         },

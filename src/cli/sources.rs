@@ -7,9 +7,10 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 
-use super::{container, host, java_options};
+use super::container::{Image, is_generated_file};
+use super::{expected_peers, host, java_options};
 use milena_config::properties::parse;
-use milena_config::variables::{defaults, unread, variables};
+use milena_config::variables::{unread, variables};
 use milena_config::{ProcessSettings, ServerConfig, Sources, StaticValues};
 
 /// The options that select a broker's configuration.
@@ -54,17 +55,12 @@ impl SourceArguments {
             overrides: &overrides,
             host_name: &host::name(),
         };
-        let given = variables(host::environment());
-        let (read, defaults, left) = if self.env {
-            let read = [container::secret_variables(&given)?, given].concat();
-            (read, defaults(host::environment()), Vec::new())
-        } else {
-            (Vec::new(), Vec::new(), given)
-        };
+        let image = self.image();
+        let settings = image.settings()?;
         let process = ProcessSettings {
-            variables: &read,
-            defaults: &defaults,
-            jaas_file: java_options::jaas_file(),
+            variables: &settings.variables,
+            defaults: &settings.defaults,
+            jaas_file: java_options::jaas_file().or(settings.jaas_file),
         };
         let mut config =
             ServerConfig::load_for_process(sources, &process).map_err(|error| error.to_string())?;
@@ -75,15 +71,44 @@ impl SourceArguments {
                 "{name} contains no broker configuration keys; pass a server.properties file, or no file for the defaults"
             ));
         }
-        config.notices.extend(unread(&left));
-        let unused = container::unused_volume(&defaults, &config.log_dirs);
-        config.notices.extend(unused);
+        let replicas = image.topics()?.replicas_max();
+        let has_variable = image.kafka("ZOOKEEPER_CONNECT").is_some();
+        if has_variable
+            || self
+                .written_value(&["zookeeper.connect"], Path::new(""))
+                .is_some()
+        {
+            expected_peers::check(&config, replicas, has_variable)?;
+        }
+        if !self.reads_variables() {
+            config
+                .notices
+                .extend(unread(&variables(host::environment())));
+        }
+        config.notices.extend(image.notices(&config));
         Ok(config)
     }
 
+    fn named_file(&self) -> Option<&Path> {
+        self.file.as_deref().or(self.config.as_deref())
+    }
+
+    fn reads_variables(&self) -> bool {
+        self.env || self.named_file().is_some_and(is_generated_file)
+    }
+
+    /// Returns the container's environment, which is empty unless its variables apply.
+    pub(super) fn image(&self) -> Image {
+        Image::new(host::environment().filter(|_| self.reads_variables()))
+    }
+
     fn path(&self) -> Option<PathBuf> {
-        let named = self.file.clone().or_else(|| self.config.clone());
-        named.or_else(|| self.env.then(container::mounted_file).flatten())
+        let named = self
+            .named_file()
+            .filter(|it| !is_generated_file(it) || it.exists());
+        named
+            .map(Path::to_owned)
+            .or_else(|| self.image().mounted_file())
     }
 
     /// Returns the last value that the file or an override gives one of `keys`, without validating

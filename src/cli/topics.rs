@@ -8,9 +8,10 @@ use serde_json::{Value, json};
 
 use super::selection::{missing, select};
 use super::session::{self, Done, Failure, Session, SessionArguments};
+use super::units::in_base_unit;
 use milena_client::{
-    ClientError, ConfigEntry, ConfigResource, ConfigResourceType, ConfigSource, NewPartitions,
-    NewTopic, PartitionReassignment, TopicDescription, TopicPartitionInfo,
+    AlterConfigOp, ClientError, ConfigEntry, ConfigResource, ConfigResourceType, ConfigSource,
+    NewPartitions, NewTopic, PartitionReassignment, TopicDescription, TopicPartitionInfo,
 };
 use milena_wire::CollectTree as _;
 use milena_wire::model::{
@@ -30,15 +31,15 @@ pub(super) struct TopicsArguments {
     /// Show the partitions, replicas and configuration of topics (default with --topic)
     #[arg(long, group = "action")]
     describe: bool,
-    /// Increase the number of partitions of a topic
+    /// Increase the number of partitions of topics, or change their configuration
     #[arg(long, group = "action")]
     alter: bool,
     /// Delete topics and all their records
     #[arg(long, group = "action")]
     delete: bool,
-    /// Topic name or, except with --create, a regular expression
+    /// Topic name or, except with --create, a regular expression (repeatable)
     #[arg(short, long, value_name = "NAME")]
-    topic: Option<String>,
+    topic: Vec<String>,
     /// Topic ID to describe, instead of --topic
     #[arg(long, value_name = "ID")]
     topic_id: Option<String>,
@@ -53,7 +54,7 @@ pub(super) struct TopicsArguments {
     /// replicas each
     #[arg(long, value_name = "IDS", conflicts_with = "replication_factor")]
     replica_assignment: Option<String>,
-    /// Configuration override for the new topic (repeatable)
+    /// Configuration override, such as retention.ms=7d or retention.bytes=10GiB (repeatable)
     #[arg(short, long, value_name = "KEY=VALUE")]
     config: Vec<String>,
     /// With --create, succeed if the topic already exists
@@ -106,7 +107,7 @@ pub(super) fn run(arguments: &TopicsArguments) -> ExitCode {
         if arguments.delete {
             return delete(session, arguments).await;
         }
-        let is_named = arguments.topic.is_some() || arguments.topic_id.is_some();
+        let is_named = !arguments.topic.is_empty() || arguments.topic_id.is_some();
         if arguments.describe || is_named && !arguments.list {
             describe(session, arguments).await?;
             session.warn_if_stale().await;
@@ -128,9 +129,22 @@ pub(super) fn run(arguments: &TopicsArguments) -> ExitCode {
 }
 
 impl TopicsArguments {
-    fn topic(&self) -> Result<&str, Failure> {
-        let name = self.topic.as_deref();
-        name.ok_or_else(|| "no topic specified; add --topic NAME".into())
+    fn topics(&self) -> Result<&[String], Failure> {
+        let names = Some(&*self.topic).filter(|names| !names.is_empty());
+        names.ok_or_else(|| "no topic specified; add --topic NAME".into())
+    }
+
+    fn configs(&self) -> Result<Vec<(String, String)>, String> {
+        let parse = |text: &String| {
+            let (key, value) = text.split_once('=').ok_or_else(|| {
+                format!("--config {text} is not key=value, such as retention.ms=60000")
+            })?;
+            Ok((
+                key.trim().to_owned(),
+                in_base_unit(key.trim(), value.trim()),
+            ))
+        };
+        self.config.iter().map(parse).collect()
     }
 
     fn assignments(&self) -> Result<Vec<Vec<BrokerId>>, Failure> {
@@ -165,40 +179,48 @@ async fn chosen(session: &Session, arguments: &TopicsArguments) -> Result<Vec<St
         };
     }
     let names: Vec<String> = topics.map(|topic| topic.name).collect();
-    let Some(text) = &arguments.topic else {
+    if arguments.topic.is_empty() {
         return Ok(names);
-    };
-    let found = if arguments.delete && validate_topic_name(text).is_ok() {
-        // Match a valid name literally. As a pattern, its dots could match other topics once it has
-        // been deleted.
-        names.iter().filter(|name| *name == text).cloned().collect()
-    } else {
-        select(names.clone(), text)?
-    };
-    if found.is_empty() && !arguments.if_exists && !arguments.list {
-        return Err(missing("topic", text, &names).into());
     }
-    Ok(found)
+    let mut all = BTreeSet::new();
+    for text in &arguments.topic {
+        let found = if arguments.delete && validate_topic_name(text).is_ok() {
+            // Match a valid name literally. As a pattern, its dots could match other topics once it
+            // has been deleted.
+            names.iter().filter(|name| *name == text).cloned().collect()
+        } else {
+            select(names.clone(), text)?
+        };
+        if found.is_empty() && !arguments.if_exists && !arguments.list {
+            return Err(missing("topic", text, &names).into());
+        }
+        all.extend(found);
+    }
+    Ok(names
+        .into_iter()
+        .filter(|name| all.contains(name))
+        .collect())
 }
 
 async fn create(session: &Session, arguments: &TopicsArguments) -> Done {
-    let name = arguments.topic()?;
-    let mut topic = NewTopic::new(name);
-    topic.partitions = arguments.partitions;
-    topic.replication_factor = arguments.replication_factor;
-    topic.assignments = arguments.assignments()?;
-    for text in &arguments.config {
-        let (key, value) = text.split_once('=').ok_or_else(|| {
-            format!("--config {text} is not key=value, such as retention.ms=60000")
-        })?;
-        topic = topic.config(key.trim(), value.trim());
+    let mut topics = Vec::new();
+    let names: BTreeSet<&String> = arguments.topics()?.iter().collect_tree();
+    for name in &names {
+        let mut topic = NewTopic::new(*name);
+        topic.partitions = arguments.partitions;
+        topic.replication_factor = arguments.replication_factor;
+        topic.assignments = arguments.assignments()?;
+        for (key, value) in arguments.configs()? {
+            topic = topic.config(key, value);
+        }
+        topics.push(topic);
     }
-    if has_collision_characters(name) {
+    if names.iter().any(|name| has_collision_characters(name)) {
         session.note(
             "note: `.` and `_` collide in Kafka's metric names; avoid using both in topic names",
         );
     }
-    for (name, created) in session.admin.create_topics(vec![topic], false).await? {
+    for (name, created) in session.admin.create_topics(topics, false).await? {
         match created {
             Ok(created) if session.is_json() => session.print_json(&json!({
                 "topic": name,
@@ -208,7 +230,8 @@ async fn create(session: &Session, arguments: &TopicsArguments) -> Done {
             })),
             Ok(_) => session.print(&format!("Created topic {name}.\n")),
             Err(error) if already_exists(&error) && arguments.if_not_exists => {}
-            Err(error) => return Err(error.into()),
+            Err(error) if names.len() == 1 => return Err(error.into()),
+            Err(error) => session.failed(name, &error),
         }
     }
     Ok(())
@@ -219,11 +242,59 @@ fn already_exists(error: &ClientError) -> bool {
 }
 
 async fn alter(session: &Session, arguments: &TopicsArguments) -> Done {
-    arguments.topic()?;
-    let total = arguments.partitions.ok_or(
-        "--alter requires --partitions; use milena configs to change a topic's configuration",
-    )?;
+    arguments.topics()?;
+    let configs = arguments.configs()?;
+    if arguments.partitions.is_none()
+        && (configs.is_empty() || arguments.replica_assignment.is_some())
+    {
+        return Err("--alter requires --partitions or --config".into());
+    }
     let names = chosen(session, arguments).await?;
+    // The configuration comes first, because added partitions cannot be removed.
+    if !configs.is_empty() {
+        configure(session, &names, &configs).await?;
+    }
+    match arguments.partitions {
+        Some(total) if !session.has_failed() => {
+            add_partitions(session, arguments, names, total).await
+        }
+        _ => Ok(()),
+    }
+}
+
+async fn configure(session: &Session, names: &[String], configs: &[(String, String)]) -> Done {
+    let change = |name: &String| {
+        let set =
+            |(key, value): &(String, String)| (key.clone(), AlterConfigOp::Set(value.clone()));
+        (
+            ConfigResource::new(ConfigResourceType::Topic, name),
+            configs.iter().map(set).collect_tree(),
+        )
+    };
+    session.name_cluster();
+    let changes = names.iter().map(change).collect_tree();
+    for (ConfigResource { name, .. }, altered) in session
+        .admin
+        .incremental_alter_configs(changes, false)
+        .await?
+    {
+        match altered {
+            Ok(()) => session.print_result(
+                &format!("Completed updating config for topic {name}."),
+                &json!({"updated": format!("topic {name}")}),
+            ),
+            Err(error) => session.failed(name, &error),
+        }
+    }
+    Ok(())
+}
+
+async fn add_partitions(
+    session: &Session,
+    arguments: &TopicsArguments,
+    names: Vec<String>,
+    total: i32,
+) -> Done {
     let all = arguments.assignments()?;
     let mut topics = BTreeMap::new();
     for (name, described) in session.admin.describe_topics(names).await? {
@@ -244,7 +315,7 @@ async fn alter(session: &Session, arguments: &TopicsArguments) -> Done {
 }
 
 async fn delete(session: &Session, arguments: &TopicsArguments) -> Done {
-    arguments.topic()?;
+    arguments.topics()?;
     let names = chosen(session, arguments).await?;
     if names.is_empty() {
         return Ok(());

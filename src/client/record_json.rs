@@ -1,5 +1,5 @@
 //! The JSON form of a record, which `consume --output json`, `dump-log --output json` and the
-//! console's export write, and `produce --input json` reads. That also reads the output of kcat.
+//! console's export write, and `produce --input json` reads. That also reads the output of kcat and rpk.
 //!
 //! Invariant: no byte is lost. Bytes are a string if they are valid UTF-8, and otherwise
 //! `{"base64": "…"}`.
@@ -188,6 +188,11 @@ impl JsonRecord {
         self.timestamp
     }
 
+    /// Removes the timestamp, so that the producer sets the current time.
+    pub fn clear_timestamp(&mut self) {
+        self.timestamp = None;
+    }
+
     /// Returns the record to send, without its partition.
     pub fn record(&self) -> ProducerRecord<'_> {
         let mut record = ProducerRecord::new(self.value.as_deref()).key(self.key.as_deref());
@@ -267,7 +272,14 @@ pub fn parse_headers(text: &str) -> Result<Vec<Header>, JsonError> {
     })
 }
 
-/// Reads an object, a list of pairs, or kcat's list of names and values in turn.
+fn is_named_header(item: &Value) -> bool {
+    let has_no_others =
+        |it: &serde_json::Map<_, _>| it.keys().all(|it: &String| it == "key" || it == "value");
+    item["key"].is_string() && item.as_object().is_some_and(has_no_others)
+}
+
+/// Reads an object, a list of pairs, rpk's list of objects, or kcat's list of names and values in
+/// turn.
 fn headers<'a>(
     headers: &Value,
     is_kcat: bool,
@@ -279,6 +291,14 @@ fn headers<'a>(
         Value::Array(items) if items.is_empty() => Vec::new(),
         Value::Array(items) if items.iter().all(Value::is_array) => {
             parts(text()).map(|pair| parts(pair).collect()).collect()
+        }
+        Value::Array(items) if items.iter().all(is_named_header) => {
+            let pair = |header| {
+                let field = |name: &str| members(header).find(|(it, _)| it == name);
+                let [key, value] = ["key", "value"].map(|name| field(name).map(|(_, text)| text));
+                vec![key.unwrap_or_default(), value.unwrap_or(b"null")]
+            };
+            parts(text()).map(pair).collect()
         }
         Value::Array(_) if !is_kcat => return Err(invalid()),
         Value::Array(_) | Value::Object(_) => Vec::from_iter(parts(text()))

@@ -12,6 +12,11 @@ use milena_settings::key;
 
 const CLASS: &str = "authorizer.class.name";
 const STANDARD: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+/// Its predecessors for ZooKeeper, which apply the same rules.
+const EARLIER: [&str; 2] = [
+    "kafka.security.authorizer.AclAuthorizer",
+    "kafka.security.auth.SimpleAclAuthorizer",
+];
 const SUPER_USERS: &str = "super.users";
 const WITHOUT_ACL: &str = "allow.everyone.if.no.acl.found";
 
@@ -23,6 +28,9 @@ pub(super) fn authorizer(
 ) -> Result<Option<StandardAuthorizer>, ConfigError> {
     match values.text(&key!(CLASS)).unwrap_or_default().as_str() {
         STANDARD => {}
+        earlier if EARLIER.contains(&earlier) => notices.push(Notice::Told(format!(
+            "{CLASS}={earlier} is read as {STANDARD}; ACLs in ZooKeeper do not apply"
+        ))),
         "" => {
             let useless = [SUPER_USERS, WITHOUT_ACL]
                 .into_iter()

@@ -40,10 +40,10 @@ pub(super) fn reason(name: &str) -> Option<&'static str> {
         | "inter.broker.password"
         | "controller.user"
         | "controller.password" => {
-            "only the scripts of Bitnami's image read it; set users in a JAAS file or in listener.name.NAME.MECHANISM.sasl.jaas.config"
+            "it is read only as a variable of Bitnami's image; set users in a JAAS file or in listener.name.NAME.MECHANISM.sasl.jaas.config"
         }
         "certificate.password" | "tls.type" | "tls.client.auth" | "tls.truststore.file" => {
-            "only the scripts of Bitnami's image read it; set ssl.keystore.*, ssl.truststore.* and ssl.client.auth"
+            "it is read only as a variable of Bitnami's image; set ssl.keystore.*, ssl.truststore.* and ssl.client.auth"
         }
         name if name.starts_with("config.providers.") => {
             "a provider must be listed in config.providers, and has only the keys class, param.allowed.paths and param.allowlist.pattern"

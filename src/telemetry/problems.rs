@@ -36,6 +36,7 @@ struct Raised {
 
 #[derive(Default)]
 struct Sources {
+    awaited_nodes: Option<String>,
     alarms: BTreeMap<u64, Raised>,
     next_alarm: u64,
     /// The problems that end by themselves, each with its deadline.
@@ -89,6 +90,16 @@ impl Problems {
         self.sources()
             .checks
             .insert(name.to_owned(), Arc::new(check));
+    }
+
+    /// Records which other nodes this one is waiting for. The service manager is told during a start.
+    pub fn set_awaited_nodes(&self, description: String) {
+        self.sources().awaited_nodes = Some(description);
+    }
+
+    /// Returns the description that was set since the last call.
+    pub fn take_awaited_nodes(&self) -> Option<String> {
+        self.sources().awaited_nodes.take()
     }
 
     /// Returns the current problems of `node`, whose wall clock shows `wall`.

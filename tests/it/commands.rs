@@ -11,7 +11,7 @@ use crate::binary::Server;
 /// A broker process against which commands are run.
 pub(crate) struct Cluster {
     server: Server,
-    dir: TempDir,
+    pub(crate) dir: TempDir,
 }
 
 impl Cluster {
@@ -32,6 +32,15 @@ impl Cluster {
     /// Returns the broker's address.
     pub(crate) fn address(&self) -> String {
         self.server.address("PLAINTEXT").to_string()
+    }
+
+    pub(crate) fn registry_url(&self) -> &str {
+        let (_, rest) = self
+            .server
+            .ready
+            .split_once("registry at ")
+            .expect("a registry");
+        rest.split(',').next().expect("a URL")
     }
 
     /// Returns the console's address, from the line that the broker logs when it is ready.
@@ -599,7 +608,7 @@ fn mistyped_commands_and_removed_options_get_a_hint() {
     let lines = [
         "topcis --list",
         "topics --list --zookeeper localhost:2181",
-        "topics --create --broker-list localhost:9092",
+        "consume --whitelist orders",
     ];
     let transcript: String = lines.into_iter().map(transcript).collect();
     expect![[r#"
@@ -609,8 +618,8 @@ fn mistyped_commands_and_removed_options_get_a_hint() {
         $ milena topics --list --zookeeper localhost:2181
         milena: --zookeeper: ZooKeeper is not used; pass a broker address with --bootstrap-server HOST:9092
         [status 1]
-        $ milena topics --create --broker-list localhost:9092
-        milena: --broker-list: use --bootstrap-server with the same addresses
+        $ milena consume --whitelist orders
+        milena: --whitelist: use --include
         [status 1]
     "#]].assert_eq(&transcript);
 }

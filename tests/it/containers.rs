@@ -19,7 +19,10 @@ fn image(variables: &str) -> Workspace {
             workspace.set(
                 &pairs
                     .replace("=/", "=./")
-                    .replace("properties:/", "properties:./"),
+                    .replace("properties:/", "properties:./")
+                    .replace("data:/", "data:./")
+                    .replace("logs:/", "logs:./")
+                    .replace("config:/", "config:./"),
             );
         }
     }
@@ -148,6 +151,62 @@ fn bitnami_variables_outrank_the_defaults_and_plain_variables() {
     )
     .expect(0, &["listeners = CLIENT://:9092", "node.id = 0", "Bitnami"])
     .without("hunter2");
+}
+
+#[test]
+fn a_directory_with_a_nodes_data_stays_the_default() {
+    let workspace = image("");
+    workspace.write("bitnami/kafka/data/quorum/vote", "");
+    workspace
+        .run("config check --env")
+        .expect(0, &["log.dirs = ./bitnami/kafka/data ("]);
+}
+
+#[test]
+fn a_new_broker_that_expects_peers_in_zookeeper_is_refused() {
+    let single = "KAFKA_ZOOKEEPER_CONNECT=zoo:2181 KAFKA_AUTHORIZER_CLASS_NAME=kafka.security.authorizer.AclAuthorizer";
+    check(single).expect(0, &[]);
+    check(&format!("{single} KAFKA_CREATE_TOPICS=a:1:2")).expect(1, &["a topic with 2 replicas"]);
+    let workspace = image(&format!("{single} KAFKA_BROKER_ID=3"));
+    let advice = [
+        "KAFKA_CONTROLLER_QUORUM_VOTERS=1@",
+        "KAFKA_LISTENERS=PLAINTEXT://:9092,CONTROLLER",
+    ];
+    workspace.run("--env").expect(1, &advice);
+    assert!(!workspace.path("var").exists());
+    workspace.write("var/lib/kafka/data/meta.properties", "");
+    workspace.run("config check --env").expect(0, &[]);
+    workspace.write("a.properties", "zookeeper.connect=zoo:2181\nbroker.id=3");
+    workspace
+        .run("a.properties")
+        .expect(1, &["controller.quorum.voters=1@"]);
+}
+
+#[test]
+fn the_address_keys_of_kafka_2_become_listeners() {
+    check("KAFKA_ADVERTISED_HOST_NAME=kafka KAFKA_ADVERTISED_PORT=9094")
+        .expect(
+            0,
+            &[
+                "advertised.listeners = PLAINTEXT://kafka:9094",
+                "\nlisteners = PLAINTEXT://:9092",
+            ],
+        )
+        .without("warning");
+    check("HOSTNAME_COMMAND=hostname").expect(1, &["put its result in KAFKA_ADVERTISED_LISTENERS"]);
+    check("KAFKA_CREATE_TOPICS=orders:many").expect(1, &["NAME:PARTITIONS:REPLICAS"]);
+}
+
+#[test]
+fn the_shipped_configuration_keeps_the_memory_budget() {
+    let workspace = Workspace::new();
+    workspace.write(
+        "a.properties",
+        include_str!("../../config/server.properties"),
+    );
+    workspace
+        .run("config check a.properties --override milena.memory.bytes=134217728")
+        .expect(0, &["queued.max.request.bytes = 16777216"]);
 }
 
 #[test]

@@ -28,6 +28,7 @@ mod embedded_security;
 mod embedded_topics;
 mod ephemeral;
 mod groups;
+mod habits;
 mod history;
 mod idle_partitions;
 mod kill;

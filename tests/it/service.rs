@@ -1,12 +1,46 @@
 //! Tests the broker under a service manager: `sd_notify` messages and configuration reloads.
 
 use std::os::unix::net::UnixDatagram;
-use std::process::Command;
+use std::process::{Command, Stdio};
 
-use rustix::process::Signal;
+use rustix::process::{Pid, Signal, kill_process};
 use tempfile::tempdir;
 
 use crate::binary::{Server, TIMEOUT, stop_ignoring_sighup};
+
+fn receive(manager: &UnixDatagram) -> String {
+    let mut text = [0; 2000];
+    let length = manager.recv(&mut text).expect("a notification");
+    String::from_utf8_lossy(&text[..length]).into_owned()
+}
+
+#[test]
+fn a_node_that_waits_for_its_peers_names_them_and_stops_successfully() {
+    let dir = tempdir().unwrap();
+    let manager = UnixDatagram::bind(dir.path().join("notify")).unwrap();
+    manager.set_read_timeout(Some(TIMEOUT)).unwrap();
+    let peer = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let peer = peer.local_addr().unwrap();
+    let settings = format!(
+        "process.roles=broker\nlisteners=PLAINTEXT://127.0.0.1:0\ncontroller.quorum.voters=7@{peer}"
+    );
+    std::fs::write(dir.path().join("server.properties"), settings).unwrap();
+    let mut node = Command::new(env!("CARGO_BIN_EXE_milena"))
+        .arg("server.properties")
+        .env("NOTIFY_SOCKET", "notify")
+        .current_dir(dir.path())
+        .stderr(Stdio::null())
+        .spawn()
+        .unwrap();
+    let status = receive(&manager);
+    kill_process(Pid::from_child(&node), Signal::TERM).unwrap();
+    assert!(node.wait().unwrap().success());
+    assert!(status.starts_with("READY=1\nSTATUS="), "{status}");
+    assert!(
+        status.contains(&format!("waiting for node 7 at {peer}")),
+        "{status}"
+    );
+}
 
 #[test]
 fn the_service_notifies_readiness_and_reloads_its_file_on_sighup() {
@@ -14,11 +48,7 @@ fn the_service_notifies_readiness_and_reloads_its_file_on_sighup() {
     let socket = dir.path().join("notify");
     let manager = UnixDatagram::bind(&socket).unwrap();
     manager.set_read_timeout(Some(TIMEOUT)).unwrap();
-    let next_notification = || {
-        let mut text = [0; 200];
-        let length = manager.recv(&mut text).expect("a notification");
-        String::from_utf8_lossy(&text[..length]).into_owned()
-    };
+    let next_notification = || receive(&manager);
     let file = dir.path().join("server.properties");
     let write = |lines: &str| {
         let always = "listeners=PLAINTEXT://127.0.0.1:0\nlog.dirs=data\n";
@@ -30,12 +60,13 @@ fn the_service_notifies_readiness_and_reloads_its_file_on_sighup() {
     command.arg(&file).env("NOTIFY_SOCKET", &socket);
     command.current_dir(dir.path()).env_remove("RUST_LOG");
     let server = Server::from_command(command);
-    assert_eq!(next_notification(), "READY=1");
+    let ready = next_notification();
+    assert!(ready.starts_with("READY=1\nSTATUS=milena "), "{ready}");
 
     write("log.retention.ms=2000000\nnum.partitions=7\n");
     server.signal(Signal::HUP);
     assert!(next_notification().starts_with("RELOADING=1\nMONOTONIC_USEC="));
-    assert_eq!(next_notification(), "READY=1");
+    assert_eq!(next_notification(), ready);
     let described = Command::new(env!("CARGO_BIN_EXE_milena"))
         .args([
             "configs",
@@ -62,7 +93,7 @@ fn the_service_notifies_readiness_and_reloads_its_file_on_sighup() {
     write("log.retention.ms=soon\n");
     server.signal(Signal::HUP);
     assert!(next_notification().starts_with("RELOADING=1"));
-    assert_eq!(next_notification(), "READY=1");
+    assert_eq!(next_notification(), ready);
     server.signal(Signal::TERM);
     assert_eq!(next_notification(), "STOPPING=1");
     let (status, log) = server.wait();

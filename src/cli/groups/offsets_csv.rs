@@ -145,6 +145,21 @@ fn table(text: &str) -> (Vec<csv::StringRecord>, Option<Columns>) {
     (rows(text, last.unwrap_or(b',')), None)
 }
 
+/// Returns the group ids in the file that differ from `group` only in case.
+pub(super) fn other_spellings(bytes: &[u8], group: &str) -> Vec<String> {
+    let text = encoding::decode(bytes)
+        .unwrap_or_default()
+        .replace("\r\n", "\n")
+        .replace('\r', "\n");
+    let (rows, columns) = table(&text);
+    let owner = |row: &csv::StringRecord| {
+        let index = columns.map_or((row.len() > 3).then_some(0), |it| it.group)?;
+        let owner = row.get(index).filter(|it| *it != group.trim())?;
+        (owner.to_lowercase() == group.trim().to_lowercase()).then(|| owner.to_owned())
+    };
+    rows.iter().filter_map(owner).collect()
+}
+
 /// Returns the offsets of `group`. Lines without a group are valid only if `is_only_group` is set.
 ///
 /// Spreadsheets also save semicolons or tabs, empty rows and empty trailing columns. With a header,

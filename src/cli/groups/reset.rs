@@ -158,8 +158,18 @@ impl GroupCommand<'_> {
         } = self;
         if let Some(path) = &arguments.reset.from_file {
             let name = path.display();
-            let wanted = offsets_csv::parse(&read_file(path)?, id, is_only_group)
+            let bytes = read_file(path)?;
+            let wanted = offsets_csv::parse(&bytes, id, is_only_group)
                 .map_err(|error| format!("{name}, {error}"))?;
+            let others = offsets_csv::other_spellings(&bytes, id);
+            if let Some(other) = others.first().filter(|_| is_only_group) {
+                session.note(&format!(
+                    "note: skipped {} of the rows in {name}, because group {} is not {}; ids are case-sensitive",
+                    others.len(),
+                    shown(other),
+                    shown(id)
+                ));
+            }
             if !arguments.topic.is_empty() {
                 let selected = partitions(session, &arguments.topic).await?;
                 if let Some(other) = wanted.keys().find(|tp| !selected.contains(tp)) {

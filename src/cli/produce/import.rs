@@ -1,6 +1,6 @@
 //! Checks the records of `produce --input json`, as far as possible before the first one is sent.
 
-use std::cell::Cell;
+use std::cell::{Cell, OnceCell};
 use std::collections::VecDeque;
 use std::io::IsTerminal as _;
 use std::time::Duration;
@@ -10,12 +10,13 @@ use tokio::time::{Instant, timeout_at};
 
 use super::ProduceArguments;
 use super::encoding::Encoders;
-use super::input::{self, Item, Items};
+use super::input::{self, Framing, Item, Items};
+use super::json_splitter::JsonSplitter;
 use crate::session::{Done, Failure};
 use crate::warn;
-use milena_client::Admin;
 use milena_client::record_json::{JsonError, JsonRecord};
-use milena_wire::model::ErrorCode;
+use milena_client::{Admin, ConfigResource, ConfigResourceType};
+use milena_wire::model::{ErrorCode, Timestamp};
 
 /// How much of a pipe is checked in advance, and for how long after its first record.
 const CHECKED_BYTES_MAX: usize = 64 << 20;
@@ -31,6 +32,8 @@ pub(super) struct Import<'a> {
     /// The number of partitions that the topic is known to have.
     partitions: Cell<i32>,
     has_warned: Cell<bool>,
+    /// The topic's `retention.ms`, if it is known and deletes records.
+    retention_ms: OnceCell<Option<i64>>,
 }
 
 impl<'a> Import<'a> {
@@ -45,6 +48,7 @@ impl<'a> Import<'a> {
             encoders,
             partitions: Cell::new(1),
             has_warned: Cell::new(false),
+            retention_ms: OnceCell::new(),
         }
     }
 
@@ -55,14 +59,14 @@ impl<'a> Import<'a> {
         bytes_max: usize,
     ) -> Result<(VecDeque<Items>, mpsc::Receiver<Items>), Failure> {
         let position = input::file_position();
-        let mut source = input::read_ahead(bytes_max, true);
+        let mut source = input::read_ahead(bytes_max, Framing::Objects(JsonSplitter::default()));
         let mut checked = VecDeque::new();
         if let Some(position) = position {
             while let Some(items) = source.recv().await {
                 self.check_all(&items).await?;
             }
             input::rewind(position).map_err(|error| error.to_string())?;
-            source = input::read_ahead(bytes_max, true);
+            source = input::read_ahead(bytes_max, Framing::Objects(JsonSplitter::default()));
         } else if !std::io::stdin().is_terminal() {
             let mut next = source.recv().await;
             let deadline = Instant::now() + CHECK_TIME_MAX;
@@ -128,15 +132,57 @@ impl<'a> Import<'a> {
             )
             .into());
         }
-        if let Some(time) = record.timestamp().filter(|time| time.0 < MILLISECONDS_MIN)
-            && !self.has_warned.replace(true)
+        if self.arguments.new_timestamps {
+            record.clear_timestamp();
+        }
+        if let Some(time) = record.timestamp().filter(|_| !self.has_warned.get())
+            && let Some(reason) = self.why_too_old(time).await
         {
-            warn(&format!(
-                "line {line}: the timestamp {} is before 1974, so retention may soon delete the record; timestamps are in milliseconds",
-                time.0
-            ));
+            self.has_warned.set(true);
+            warn(&format!("line {line}: the timestamp {} {reason}", time.0));
         }
         Ok(Some(record))
+    }
+
+    async fn why_too_old(&self, time: Timestamp) -> Option<String> {
+        if time.0 < MILLISECONDS_MIN {
+            return Some("is before 1974, so retention may soon delete the record; timestamps are in milliseconds".to_owned());
+        }
+        if self.retention_ms.get().is_none() {
+            let _ = self.retention_ms.set(self.describe_retention().await);
+        }
+        let retention = (*self.retention_ms.get()?)?;
+        (chrono::Utc::now().timestamp_millis() - time.0 > retention).then(|| {
+            format!(
+                "is older than the topic's retention.ms={retention}, so retention may soon delete the record; raise that, or pass --new-timestamps"
+            )
+        })
+    }
+
+    /// A topic that does not exist yet is assumed to get Kafka's default.
+    async fn describe_retention(&self) -> Option<i64> {
+        const DEFAULT_MS: i64 = 7 * 86_400_000;
+        let topic = ConfigResource::new(ConfigResourceType::Topic, &self.arguments.topic);
+        let entries = match self
+            .admin
+            .describe_configs(vec![topic])
+            .await
+            .ok()?
+            .pop_first()?
+            .1
+        {
+            Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
+                return Some(DEFAULT_MS);
+            }
+            entries => entries.ok()?,
+        };
+        let value = |key: &str| entries.iter().find(|it| it.name == key)?.value.as_deref();
+        let applies = value("cleanup.policy")?.contains("delete")
+            && value("message.timestamp.type")? == "CreateTime";
+        value("retention.ms")?
+            .parse()
+            .ok()
+            .filter(|ms| applies && *ms >= 0)
     }
 
     /// A topic that does not exist yet will have partition 0.

@@ -8,7 +8,7 @@ use std::io::{BufRead as _, BufReader, ErrorKind, IsTerminal as _, Read};
 use rustix::fs::{FileType, SeekFrom, fstat, seek};
 use tokio::sync::mpsc;
 
-use super::json_splitter::JsonSplitter;
+use super::json_splitter::{JsonSplitter, depth_after};
 
 /// The maximum number of JSON characters for one byte, as in `\u0000`.
 const JSON_EXPANSION: usize = 6;
@@ -36,6 +36,15 @@ pub(super) struct Item {
     /// The number of the line in which it starts.
     pub(super) line: u64,
     pub(super) bytes: Vec<u8>,
+}
+
+/// What ends a record.
+pub(super) enum Framing {
+    Lines,
+    /// The first line ending outside the objects and arrays of a JSON document.
+    Documents,
+    /// The end of a JSON object, which may be in an array.
+    Objects(JsonSplitter),
 }
 
 /// Consecutive records.
@@ -73,12 +82,12 @@ pub(super) fn read_whole(bytes_max: usize) -> mpsc::Receiver<Items> {
 
 /// Reads the lines or JSON objects of standard input on a separate thread, which ends with the
 /// process.
-pub(super) fn read_ahead(request_bytes_max: usize, is_json: bool) -> mpsc::Receiver<Items> {
+pub(super) fn read_ahead(request_bytes_max: usize, framing: Framing) -> mpsc::Receiver<Items> {
     let (sender, receiver) = mpsc::channel(2);
     std::thread::spawn(move || {
         let is_terminal = std::io::stdin().is_terminal();
         let mut input = Input::new(std::io::stdin(), request_bytes_max);
-        input.json = is_json.then(JsonSplitter::default);
+        input.framing = framing;
         loop {
             if is_terminal {
                 crate::print(">");
@@ -104,7 +113,7 @@ struct Input<R> {
     ended_lines: u64,
     /// The last line ended with CR, so an LF that follows belongs to it.
     is_after_cr: bool,
-    json: Option<JsonSplitter>,
+    framing: Framing,
 }
 
 impl<R: Read> Input<R> {
@@ -114,7 +123,7 @@ impl<R: Read> Input<R> {
             bytes_max,
             ended_lines: 0,
             is_after_cr: false,
-            json: None,
+            framing: Framing::Lines,
         }
     }
 
@@ -138,11 +147,8 @@ impl<R: Read> Input<R> {
     }
 
     fn read_item(&mut self) -> Result<Option<Item>, InputError> {
-        let Some(splitter) = &mut self.json else {
-            let bytes = self.read_line()?;
-            self.ended_lines += 1;
-            let line = self.ended_lines;
-            return Ok(bytes.map(|bytes| Item { line, bytes }));
+        let Framing::Objects(splitter) = &mut self.framing else {
+            return self.read_lines();
         };
         let bytes_max = self.bytes_max;
         for byte in self.reader.by_ref().bytes() {
@@ -159,6 +165,31 @@ impl<R: Read> Input<R> {
             None if splitter.is_in_array() => Err(InputError::OpenArray(splitter.current().line)),
             last => Ok(last),
         }
+    }
+
+    /// Reads a line, and the following ones that belong to its document.
+    fn read_lines(&mut self) -> Result<Option<Item>, InputError> {
+        let line = self.ended_lines + 1;
+        let mut item: Option<Item> = None;
+        let mut depth = 0;
+        while let Some(bytes) = self.read_line()? {
+            self.ended_lines += 1;
+            if matches!(self.framing, Framing::Documents) {
+                depth = depth_after(depth, &bytes);
+            }
+            match &mut item {
+                None => item = Some(Item { line, bytes }),
+                Some(item) if item.bytes.len() > self.bytes_max.saturating_mul(JSON_EXPANSION) => {
+                    let bytes_max = self.bytes_max;
+                    return Err(InputError::TooLong { line, bytes_max });
+                }
+                Some(item) => item.bytes.extend([b'\n'].into_iter().chain(bytes)),
+            }
+            if depth == 0 {
+                break;
+            }
+        }
+        Ok(item)
     }
 
     fn read_line(&mut self) -> Result<Option<Vec<u8>>, InputError> {

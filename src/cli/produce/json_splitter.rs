@@ -12,6 +12,17 @@ enum Place {
     AfterBackslash,
 }
 
+impl Place {
+    fn after(self, byte: u8) -> Place {
+        match (self, byte) {
+            (Place::Outside, b'"') | (Place::AfterBackslash, _) => Place::InString,
+            (Place::InString, b'\\') => Place::AfterBackslash,
+            (Place::InString, b'"') => Place::Outside,
+            _ => self,
+        }
+    }
+}
+
 /// Splits a stream of bytes into the texts of records.
 #[derive(Debug, Default)]
 pub(super) struct JsonSplitter {
@@ -48,10 +59,8 @@ impl JsonSplitter {
             return self.finish();
         }
         self.record.bytes.push(byte);
+        self.place = self.place.after(byte);
         match (self.place, byte) {
-            (Place::Outside, b'"') | (Place::AfterBackslash, _) => self.place = Place::InString,
-            (Place::InString, b'\\') => self.place = Place::AfterBackslash,
-            (Place::InString, b'"') => self.place = Place::Outside,
             (Place::Outside, b'{') => self.depth += 1,
             (Place::Outside, b'}') if self.depth <= 1 => return self.finish(),
             (Place::Outside, b'}') => self.depth -= 1,
@@ -79,6 +88,20 @@ impl JsonSplitter {
         let bytes = std::mem::take(&mut self.record.bytes);
         (!bytes.is_empty()).then_some(Item { line, bytes })
     }
+}
+
+/// Returns the number of objects and arrays that are open after a line. An open string ends them all.
+pub(super) fn depth_after(mut depth: usize, line: &[u8]) -> usize {
+    let mut place = Place::Outside;
+    for byte in line {
+        place = place.after(*byte);
+        match (place, byte) {
+            (Place::Outside, b'{' | b'[') => depth += 1,
+            (Place::Outside, b'}' | b']') => depth = depth.saturating_sub(1),
+            _ => {}
+        }
+    }
+    if place == Place::Outside { depth } else { 0 }
 }
 
 #[cfg(test)]

@@ -31,7 +31,7 @@ pub(super) fn rename_all(settings: Settings) -> Settings {
 }
 
 /// Translates one setting. Fails if it names a key or a certificate that cannot be read.
-pub(super) fn translate((key, value): (String, String)) -> Result<(String, String), String> {
+pub(crate) fn translate((key, value): (String, String)) -> Result<(String, String), String> {
     let value = match (key.as_str(), value.trim()) {
         // An empty value selects the system's certificates, or turns the verification off.
         ("ssl.ca.location", "probe") | ("ssl.endpoint.identification.algorithm", "none") => {

@@ -80,7 +80,7 @@ async fn announce(node: &QuorumNode) {
             }
             Err(_) => {
                 look_for_voters(node, &mut missing).await;
-                missing.pause().await;
+                missing.pause(node).await;
             }
         }
     }

@@ -68,10 +68,12 @@ impl MissingNodes {
     }
 
     /// Logs the missing nodes if that is due, and sleeps until the next round.
-    pub(super) async fn pause(&mut self) {
+    pub(super) async fn pause(&mut self, node: &QuorumNode) {
         let nodes = std::mem::take(&mut self.nodes);
         if self.is_due() && !nodes.is_empty() {
-            log::warn!("{} {}", self.prefix, nodes.join(", "));
+            let description = format!("{} {}", self.prefix, nodes.join(", "));
+            log::warn!("{description}");
+            node.problems.set_awaited_nodes(description);
             self.next_log = Instant::now() + LOG_INTERVAL;
         }
         tokio::time::sleep(ROUND_INTERVAL).await;
@@ -157,7 +159,7 @@ pub async fn find_cluster(node: &QuorumNode, drawn: Uuid) -> Result<ClusterId, S
                 missing.add(&contact, "it has no cluster id yet");
             }
         }
-        missing.pause().await;
+        missing.pause(node).await;
     }
 }
 
@@ -210,7 +212,7 @@ pub async fn is_new(node: &QuorumNode) -> Result<bool, String> {
                 return Ok(true);
             }
         }
-        missing.pause().await;
+        missing.pause(node).await;
     }
 }
 
@@ -227,7 +229,7 @@ pub async fn wait_for_other_leader(node: &QuorumNode) -> Option<BrokerId> {
         if leader.is_some() || round.is_complete && round.peers.is_empty() {
             return leader;
         }
-        missing.pause().await;
+        missing.pause(node).await;
     }
 }
 

@@ -23,6 +23,7 @@ use milena_actors::log_dir::stalled::StalledDirectories;
 use milena_config::{Address, QuorumNodes};
 use milena_net::Network;
 use milena_net::connector::Random;
+use milena_telemetry::problems::Problems;
 use milena_wire::CollectTree as _;
 use milena_wire::model::{BrokerId, ClusterId, Uuid};
 
@@ -98,6 +99,7 @@ pub struct QuorumNode {
     pub timeouts: Timeouts,
     pub(super) connectors: Connectors,
     pub(super) observer_requests: ObserverRequests,
+    pub(super) problems: Problems,
     state: Mutex<State>,
 }
 
@@ -115,6 +117,7 @@ impl QuorumNode {
         timeouts: Timeouts,
         network: Arc<dyn Network>,
         random: Random,
+        problems: Problems,
     ) -> QuorumNode {
         let founders = match nodes.voters.is_empty() {
             _ if !nodes.roles.controller => None,
@@ -135,6 +138,7 @@ impl QuorumNode {
             connectors: Connectors::new(id, network, random, timeouts.clone()),
             timeouts,
             observer_requests: ObserverRequests::default(),
+            problems,
             state: Mutex::new(State {
                 founders,
                 rejections: Rejections::new(stale_name_timeout),

@@ -109,6 +109,12 @@ impl JaasFile {
         })
     }
 
+    /// Appends a login module to a section.
+    #[doc(hidden)]
+    pub fn add(&mut self, section: &str, module: Jaas) {
+        self.0.entry(section.to_owned()).or_default().push(module);
+    }
+
     /// Returns whether the file has a section of this name.
     pub fn has_section(&self, section: &str) -> bool {
         self.0.contains_key(section)

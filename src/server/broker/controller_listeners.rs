@@ -92,6 +92,7 @@ impl Cluster {
             Timeouts::new(TimeoutSettings::new(&config.tables())),
             network,
             random,
+            environment.metrics.problems.clone(),
         ));
         if let Some(cluster) = &known {
             node.join(cluster.clone());

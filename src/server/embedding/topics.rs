@@ -161,6 +161,19 @@ impl BrokerHandle {
         partitions: i32,
         configs: &[(&str, &str)],
     ) -> Result<TopicId, CreateTopicError> {
+        self.create_replicated_topic(name, partitions, -1, configs)
+            .await
+    }
+
+    /// Like [`BrokerHandle::create_topic`], with a replication factor, or -1 for the default.
+    #[doc(hidden)]
+    pub async fn create_replicated_topic(
+        &self,
+        name: &str,
+        partitions: i32,
+        replication_factor: i16,
+        configs: &[(&str, &str)],
+    ) -> Result<TopicId, CreateTopicError> {
         let name = name.to_owned();
         let configs = configs
             .iter()
@@ -168,7 +181,7 @@ impl BrokerHandle {
         let topic = NewTopic {
             name: name.clone(),
             partitions,
-            replication_factor: -1,
+            replication_factor,
             assignments: Vec::new(),
             configs: configs.collect(),
         };

@@ -11,7 +11,7 @@ const NO_KERBEROS: &str = "Without effect: Kerberos is not supported.";
 pub(super) const KEYS: &[ConfigKey] = &[
     string("authorizer.class.name", "")
         .doc("The authorizer. If empty, every client may perform every operation; `org.apache.kafka.metadata.authorizer.StandardAuthorizer` enforces the cluster's ACLs.")
-        .deviates("Other classes are rejected, because Java classes cannot be loaded. A program that embeds the broker can supply its own authorizer."),
+        .deviates("`AclAuthorizer` and `SimpleAclAuthorizer` mean the same. Other classes are rejected, because Java classes cannot be loaded. A program that embeds the broker can supply its own authorizer."),
     string("super.users", "")
         .doc("The principals that may perform every operation regardless of ACLs, separated by semicolons: `User:admin;User:broker`. In a cluster, include the principals with which the brokers authenticate to each other."),
     boolean("allow.everyone.if.no.acl.found", "false")
