@@ -1,4 +1,4 @@
-"""etcd and Kubernetes' API server, controllers and scheduler on loopback, with four registered workers in three zones."""
+"""etcd and Kubernetes' API server, controllers and scheduler on loopback, with six registered workers in three zones."""
 import json
 import os
 import secrets
@@ -70,7 +70,7 @@ class ControlPlane:
 def populate() -> None:
     kubectl("create", "namespace", NAMESPACE)
     kubectl("label", "namespace", NAMESPACE, "pod-security.kubernetes.io/enforce=restricted")
-    for number, zone in enumerate("aabc"):
+    for number, zone in enumerate("aabcbc"):
         name = f"worker-{number}"
         create("Node", name, status={"capacity": {"cpu": "8", "memory": "32Gi", "pods": "10"}})
         kubectl("label", "node", name, f"kubernetes.io/hostname={name}", f"topology.kubernetes.io/zone={zone}")

@@ -1,6 +1,7 @@
 """The chart's scenarios. `run` starts this program as the first process of its namespaces."""
 import base64
 import contextlib
+import functools
 import json
 import math
 import os
@@ -31,9 +32,11 @@ PASSWORDS = {user: secrets.token_hex() for user in ("node", "admin", "alice")}
 REJECTED = {
     "image.repository=": "set image.repository",
     "nodes=2": "nodes",
+    "voters=5": "voters is 5",
+    r"podLabels.app\.kubernetes\.io/name=other": "podLabels cannot set",
     "replicas=3": "replicas",
     "console.mode=false": "mode",
-    "external.firstNodePort=30092": "firstNodePort",
+    "external.firstNodePort=70000": "firstNodePort",
     r"config.log\.dirs=/tmp": "cannot set log.dirs",
     r"config.metadata\.log\.dir=/tmp": "cannot set metadata.log.dir",
     r"nodes=1,config.default\.replication\.factor=3": "but nodes is 1",
@@ -98,13 +101,15 @@ def uninstall(workers: Workers) -> None:
     wait_until("the pods have stopped", lambda: not workers.pods)
 
 
-def store_secrets(home: Path) -> None:
-    """Create or replace the Secrets, with a new certificate from the same CA."""
-    if not (home / "ca.crt").exists():
-        certificate(home / "ca", "DNS:ca")
+def store_secrets(home: Path, issuer: str = "first-ca", trusted: tuple[str, ...] = ("first-ca",)) -> None:
+    """Create or replace the Secrets, with a new certificate."""
+    for name in trusted:
+        if not (home / f"{name}.crt").exists():
+            certificate(home / name, "DNS:ca")
+    (home / "ca.crt").write_text("".join((home / f"{name}.crt").read_text() for name in trusted))
     names = ["*.milena-nodes.shop.svc", "milena.shop.svc", "milena-console.shop.svc", *(f"kafka-{node}.test" for node in range(3))]
-    certificate(home / "tls", ",".join(f"DNS:{name}" for name in names), "-CA", home / "ca.crt", "-CAkey", home / "ca.key",
-                "-addext", "basicConstraints=CA:FALSE")
+    certificate(home / "tls", ",".join(f"DNS:{name}" for name in names),
+                "-CA", home / f"{issuer}.crt", "-CAkey", home / f"{issuer}.key", "-addext", "basicConstraints=CA:FALSE")
     files = {name: (home / name).read_text() for name in ("tls.key", "tls.crt", "ca.crt")}
     kubectl("delete", "secret", "milena-tls", "milena-users", "--ignore-not-found")
     create("Secret", "milena-tls", stringData={**files, "tls-combined.pem": files["tls.key"] + files["tls.crt"]})
@@ -167,6 +172,12 @@ def values(_: Workers) -> None:
         contains((CHART / "Chart.yaml").read_text(), f"\nversion: {version}\n", f"\nappVersion: {version}\n")
     with check("the API server accepts the objects under strict validation"):
         placement = "image.pullSecrets={pull},storage.className=fast,nodeSelector.disk=ssd,tolerations[0].key=kafka,podAnnotations.a=b"
+        placement += (",image.pullPolicy=Always,podLabels.a=b,serviceAccount.create=true,serviceAccount.annotations.a=b,enabled=true"
+                      ",priorityClassName=high,extraVolumes[0].name=more,extraVolumes[0].configMap.name=more"
+                      ",extraVolumeMounts[0].name=more,extraVolumeMounts[0].mountPath=/more"
+                      ",affinity.podAntiAffinity.requiredDuringSchedulingIgnoredDuringExecution[0].topologyKey=rack")
+        contains(helm("template", "--set", placement), "imagePullPolicy: Always", "a: b", 'serviceAccountName: "milena"', '"high"', '"/more"',
+                 '"topologyKey":"rack"', '"topologyKey":"kubernetes.io/hostname"')
         for options in ([], EVERY_FEATURE, ["--set", placement], ["--set=nodes=1,separateWorkers=false,networkPolicy=false"]):
             kubectl("create", "--dry-run=server", "--validate=strict", "--warnings-as-errors", "-f-", stdin=helm("template", *options))
     with check(f"{len(REJECTED)} invalid sets of values are rejected with their reasons"):
@@ -181,6 +192,7 @@ def single(workers: Workers) -> None:
         contains(run("kcat", BOOTSTRAP, "-Greaders", "-Xauto.offset.reset=earliest", "-c1", "letters").stdout, "Milena")
         assert fetch("http://milena.shop.svc:8081/subjects") == (200, "[]")
         assert fetch("http://localhost:9555")[0] == 200
+        contains(pod.execute("milena config check --env"), "milena.memory.bytes = 1073741824")
         assert fetch(f"http://{pod.address}:9555")[0] == 0
     with check("Helm and the API server both refuse changes of the nodes, the protocol and the storage"):
         for setting in ("nodes=3", "tls.secret=milena-tls", "storage.size=1Gi", "storage.className=fast"):
@@ -195,7 +207,7 @@ def single(workers: Workers) -> None:
         assert workers.pods["milena-0"] is pod
     with check("a reinstallation with TLS keeps the records"):
         uninstall(workers)
-        install(workers, "--set=nodes=1,tls.secret=milena-tls,console.mode=off")
+        install(workers, "--set=nodes=1,tls.secret=milena-tls,tls.keystore=tls-combined.pem,console.mode=off")
         assert read(BOOTSTRAP, "-Xsecurity.protocol=SSL", f"-Xssl.ca.location={workers.api.home}/ca.crt") == ["dear"]
     with check("a reinstallation with SASL keeps them, and the console accepts the name of a proxy"):
         uninstall(workers)
@@ -219,7 +231,7 @@ def growth(workers: Workers) -> None:
         saved.write_text(run(HELM, "get", "values", "milena", "--output=yaml").stdout)
         run(HELM, "uninstall", "milena")
         kubectl("wait", "--for=delete", "pod/milena-0", "--timeout=6m")
-        contains(helm("install", "--set=nodes=3", status=1), "nodes cannot change from 1 to 3")
+        contains(helm("install", "--set=nodes=3", status=1), "voters cannot change from 1 to 3")
         kubectl("annotate", "pvc", "data-milena-0", "--overwrite", "milena/nodes=3")
         helm("install", f"--values={saved}", "--set=nodes=3")
         settle()
@@ -278,9 +290,80 @@ def cluster(workers: Workers) -> None:
         assert read("-b127.0.0.1:30090") == keys
     with check("the volumes of three nodes are refused for one, and are kept in a reinstallation with SASL"):
         uninstall(workers)
-        contains(helm("install", "--set=nodes=1", status=1), "nodes cannot change from 3 to 1")
+        contains(helm("install", "--set=nodes=1", status=1), "voters cannot change from 3 to 1")
         install(workers, OWN_ADDRESS, "--set", SASL)
         assert read(BOOTSTRAP, "-Xsecurity.protocol=SASL_PLAINTEXT", *login("admin")) == keys
+
+
+def brokers(workers: Workers) -> None:
+    with check("two brokers join three voters, without a restart of those"):
+        pod = install(workers, OWN_ADDRESS, "--set=external.type=NodePort,external.allowInsecure=true,external.firstNodePort=30098")
+        pod.execute("milena topics create letters --partitions 10")
+        upgrade("--set=nodes=5")
+        settle()
+        assert workers.pods["milena-0"] is pod
+        contains(pod.execute("milena cluster health --wait 60"), "3 of 3 voters")
+        contains(run("kcat", "-b127.0.0.1:30098", "-L").stdout, "broker 4 at 127.0.0.1:30102")
+    with check("a broker leaves only after it is decommissioned, and no record is lost"), load(BOOTSTRAP):
+        pod.execute("milena balance --execute")
+        contains(upgrade("--set=nodes=4", status=1), "milena brokers decommission --id 4")
+        # A decommissioned broker may exit.
+        workers.expects_exit = True
+        pod.execute("milena brokers decommission --id 4 --execute")
+        kubectl("annotate", "pvc", "data-milena-4", "milena/decommissioned=true")
+        upgrade("--set=nodes=4")
+        wait_until("the pod has stopped", lambda: "milena-4" not in workers.pods)
+        workers.expects_exit = False
+        pod.execute("milena cluster health --wait 60")
+    with check("its id returns with a new volume"):
+        contains(upgrade("--set=nodes=5", status=1), "kubectl delete pvc data-milena-4")
+        kubectl("delete", "pvc", "data-milena-4")
+        upgrade("--set=nodes=5")
+        settle()
+        contains(run("kcat", BOOTSTRAP, "-L").stdout, "5 brokers")
+    with check("five voters form a cluster"):
+        contains(upgrade("--set=voters=5", status=1), "voters cannot change from 3 to 5")
+        uninstall(workers)
+        kubectl("delete", "pvc", "--all")
+        contains(install(workers, OWN_ADDRESS, "--set=nodes=5,voters=5").execute("milena cluster health"), "5 of 5 voters")
+
+
+def released_chart(home: Path) -> Path:
+    """Return the chart of 0.2.0."""
+    run("git", "-C", ROOT, "archive", "--output", home / "released.tar", "4812f578:deploy/helm/milena")
+    (home / "released").mkdir(exist_ok=True)
+    run("tar", "-xf", home / "released.tar", "-C", home / "released")
+    return home / "released"
+
+
+def earlier(workers: Workers) -> None:
+    client = [BOOTSTRAP, "-Xsecurity.protocol=SSL", f"-Xssl.ca.location={workers.api.home}/ca.crt"]
+    with check("a release of the chart of 0.2.0 is upgraded under load, with its values and volumes"):
+        run(HELM, "install", "milena", released_chart(workers.api.home), IMAGE, OWN_ADDRESS, "--set=tls.secret=milena-tls")
+        settle()
+        workers.pods["milena-0"].execute("milena topics create letters --partitions 3")
+        with load(*client), paced_rollout(workers):
+            upgrade()
+
+
+def subchart(workers: Workers) -> None:
+    parent = workers.api.home / "parent"
+    (parent / "charts").mkdir(parents=True)
+    dependency = {"name": "milena", "version": "*", "condition": "milena.enabled"}
+    (parent / "Chart.yaml").write_text(json.dumps({"apiVersion": "v2", "name": "shop", "version": "1.0.0", "dependencies": [dependency]}))
+    options = ["milena", parent, "--set=milena.image.repository=milena,milena.nodes=1"]
+    with check("an existing subchart keeps its name and its records"):
+        shutil.copytree(released_chart(workers.api.home), parent / "charts/milena")
+        run(HELM, "install", *options)
+        settle()
+        run("kcat", BOOTSTRAP, "-P", "-tletters", "-K:", stdin="dear:Milena\n")
+        shutil.copytree(CHART, parent / "charts/milena", dirs_exist_ok=True)
+        run(HELM, "upgrade", *options, "--set=milena.enabled=true")
+        settle()
+        assert read(BOOTSTRAP) == ["dear"]
+    with check("a new subchart leaves the release's name to its parent"):
+        objects = run(HELM, "template", "shop", *options[1:], "--set=milena.enabled=true").stdout
+        assert "\n  name: shop-milena\n" in objects and "\n  name: shop\n" not in objects, objects
 
 
 def secure(workers: Workers) -> None:
@@ -317,14 +400,28 @@ def secure(workers: Workers) -> None:
         for pod in workers.pods.values():
             assert monitor["spec"]["selector"]["matchLabels"].items() <= pod.labels.items()
             contains(pod.get(monitor["spec"]["podMetricsEndpoints"][0])[1], "kafka_server_kafkaserver_brokerstate")
+
+    def serves(pod: Pod, pem: str) -> bool:
+        return {ssl.get_server_certificate((pod.address, port)) for port in (8081, 9091, 9092, 9093, 9094, 9555)} == {pem}
+
+    def replace_secrets(issuer: str, *trusted: str) -> None:
+        """Update the pods one at a time, as kubelets do. Each must still reach the others over new connections."""
+        store_secrets(home, issuer, trusted)
+        renewed = (home / "tls.crt").read_text()
+        for pod in workers.pods.values():
+            pod.write_volumes()
+            wait_until("all ports serve it", functools.partial(serves, pod, renewed), seconds=30)
+            assert pod.execute("milena broker-api-versions").count("(id: ") == 3
+
     with check("a renewed certificate is served without a restart"):
-        store_secrets(home)
-        pod.write_volumes()
-        renewed = {(home / "tls.crt").read_text()}
-        ports = (8081, 9091, 9092, 9093, 9094, 9555)
-        wait_until("all ports serve it", lambda: {ssl.get_server_certificate((pod.address, port)) for port in ports} == renewed, seconds=30)
-    with check("a restart under load from outside loses no record"), load(*outside, *login("alice")), paced_rollout(workers):
-        kubectl("rollout", "restart", "statefulset/milena")
+        replace_secrets("first-ca", "first-ca")
+    with check("the steps that replace the CA, and a restart, lose no record under load from outside"):
+        replace_secrets("first-ca", "first-ca", "second-ca")
+        with load(*outside, *login("alice")), paced_rollout(workers):
+            replace_secrets("second-ca", "first-ca", "second-ca")
+            replace_secrets("second-ca", "second-ca")
+            kubectl("rollout", "restart", "statefulset/milena")
+        tls.load_verify_locations(home / "ca.crt")
     with check("a reinstallation with a new password for the nodes keeps the schema"):
         uninstall(workers)
         kubectl("patch", "secret", "milena-users", "-p", json.dumps({"stringData": {"node": secrets.token_hex()}}))
@@ -338,7 +435,7 @@ def abort(failure: threading.ExceptHookArgs) -> None:
 
 
 def main() -> None:
-    scenarios = {scenario.__name__: scenario for scenario in (values, single, growth, cluster, secure)}
+    scenarios = {scenario.__name__: scenario for scenario in (values, single, growth, cluster, brokers, earlier, subchart, secure)}
     names = sys.argv[1:] or list(scenarios)
     if os.getpid() != 1 or not set(names) <= scenarios.keys():
         sys.exit(f"usage: tests/chart/run [{'|'.join(scenarios)}]...")

@@ -2,7 +2,6 @@
 racks: true
 tls:
   secret: milena-tls
-  keystore: tls-combined.pem
 sasl:
   secret: milena-users
   admins: [admin]

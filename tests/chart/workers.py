@@ -56,7 +56,9 @@ class Pod(Process):
         fields |= {"status.podIP": self.address, "status.hostIP": HOST_IP}
         variables = {"PATH": "/opt/bin"}
         for entry in self.container["env"]:
-            if "valueFrom" in entry:
+            if "resourceFieldRef" in entry.get("valueFrom", {}):
+                value = str(int(self.container["resources"]["requests"]["memory"].removesuffix("Gi")) << 30)
+            elif "valueFrom" in entry:
                 value = fields.get(entry["valueFrom"]["fieldRef"]["fieldPath"], "")
             else:
                 value = re.sub(r"\$\((\w+)\)", lambda match: variables[match[1]], entry.get("value", ""))

@@ -1,6 +1,6 @@
 apiVersion: v2
 name: milena
-description: An Apache Kafka-compatible broker, as one node or a cluster of three
+description: An Apache Kafka-compatible broker, as one node or a cluster
 version: 0.3.0
 appVersion: 0.3.0
 # A node's id comes from the label apps.kubernetes.io/pod-index.

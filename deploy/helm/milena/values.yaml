@@ -1,15 +1,22 @@
 # docs/operations/kubernetes.md explains these values, and which of them are fixed after the installation.
 
+# The start of every object's name. The default is the release's name, or RELEASE-milena in a subchart.
+fullnameOverride: ""
+
 image:
   # Required: the repository to which you pushed the image.
   repository: ""
   # The default is the chart's appVersion.
   tag: ""
+  # Always, IfNotPresent or Never. Empty leaves it to Kubernetes.
+  pullPolicy: ""
   # The names of Secrets.
   pullSecrets: []
 
-# 1 or 3. Each node is a broker and a controller.
+# The number of brokers: 1, or at least 3.
 nodes: 3
+# How many of them are controllers too: 3 or 5. 0 selects 3, or 1 for a single node.
+voters: 0
 
 storage:
   # The size of each node's volume.
@@ -22,7 +29,8 @@ config: {}
 # Further variables of the container, in Kubernetes' format. `config` can refer to them as ${env:NAME}.
 env: []
 
-# A memory limit also limits the page cache. See docs/operations/production.md.
+# The broker plans with the memory limit, or else with the request. A limit also limits the page cache.
+# See docs/operations/production.md.
 resources:
   requests:
     cpu: "1"
@@ -34,7 +42,20 @@ separateWorkers: true
 racks: false
 nodeSelector: {}
 tolerations: []
+# It is combined with the rule of separateWorkers.
+affinity: {}
+priorityClassName: ""
 podAnnotations: {}
+podLabels: {}
+# Further volumes of the pod and their mounts, in Kubernetes' format.
+extraVolumes: []
+extraVolumeMounts: []
+serviceAccount:
+  create: false
+  # With `create`, the default is the name of the other objects. Without it, this names an existing account.
+  name: ""
+  # For example those of a cloud's workload identity.
+  annotations: {}
 podSecurityContext:
   runAsNonRoot: true
   runAsUser: 1000
@@ -52,9 +73,9 @@ networkPolicy: true
 allowDegradedUpgrade: false
 
 tls:
-  # A Secret with tls.crt, tls.key and ca.crt. It enables TLS on all Kafka listeners.
+  # A Secret with tls.crt, tls.key and ca.crt. It enables TLS on all Kafka listeners, and is reloaded when it changes.
   secret: ""
-  # An entry of that Secret with both the private key and the certificate. Unlike tls.crt, it is reloaded when it changes.
+  # An entry of that Secret with both the private key and the certificate, in place of tls.key and tls.crt.
   keystore: ""
 
 sasl:
@@ -70,7 +91,7 @@ external:
   type: ""
   # The name that those clients use. {id} stands for the node id. With NodePort, the default is the worker's IP address.
   host: ""
-  # With NodePort, the port of node 0, which must be a multiple of 10. The other nodes use the next two.
+  # With NodePort, the port of node 0. The other nodes use the next ones.
   firstNodePort: 30090
   # The annotations of each Service. {id} stands for the node id.
   annotations: {}

@@ -1,7 +1,16 @@
 {{/* Rejects values that contradict each other. values.schema.json checks each value alone. */}}
 {{- define "milena.checkValues" -}}
-{{- if not (regexMatch "^[a-z][a-z0-9-]{0,49}$" .Release.Name) }}
-  {{- fail "the release name is used for Services: start it with a letter, and use at most 50 letters, digits and hyphens" }}
+{{- if not (regexMatch "^[a-z][a-z0-9-]{0,49}$" (include "milena.name" .)) }}
+  {{- fail "the release name or fullnameOverride is used for Services: start it with a letter, and use at most 50 letters, digits and hyphens" }}
+{{- end }}
+{{- $voters := int (include "milena.voters" .) }}
+{{- if or (gt $voters (int .Values.nodes)) (and (lt $voters 3) (gt (int .Values.nodes) 1)) }}
+  {{- fail (printf "nodes is %v and voters is %d; use one node, or at least as many as three or five voters" .Values.nodes $voters) }}
+{{- end }}
+{{- range keys (include "milena.selector" . | fromYaml) }}
+  {{- if hasKey ($.Values.podLabels | default dict) . }}
+    {{- fail (printf "podLabels cannot set %s, by which the chart selects its pods" .) }}
+  {{- end }}
 {{- end }}
 {{- $managed := include "milena.managed" . | fromYaml }}
 {{- $defaults := include "milena.defaults" . | fromYaml }}
@@ -20,7 +29,7 @@
   {{- fail "min.insync.replicas exceeds default.replication.factor; set both in config" }}
 {{- end }}
 {{- range .env }}
-  {{- if regexMatch "^(KAFKA_.*|NODE_ID|POD_HOST|POD_IP|HOST_IP|BIND|ZONE)$" .name }}
+  {{- if regexMatch "^(KAFKA_.*|NODE_ID|POD_HOST|POD_IP|HOST_IP|BIND|ZONE|MEMORY_REQUEST)$" .name }}
     {{- fail (printf "env cannot set %s; set the broker's keys in config" .name) }}
   {{- end }}
 {{- end }}
@@ -60,15 +69,23 @@
 
 {{/* Rejects changes that endanger an existing cluster. `lookup` finds nothing under `helm template`. */}}
 {{- define "milena.checkChanges" -}}
-{{- $name := .Release.Name }}
+{{- $name := include "milena.name" . }}
+{{- $nodes := int .Values.nodes }}
+{{- $voters := int (include "milena.voters" .) }}
 {{- $namespace := .Release.Namespace }}
 
-{{- /* The claims outlive the release. Node 0 alone does not show how large its cluster was, so they are annotated. */}}
-{{- range $id := until 3 }}
-  {{- with lookup "v1" "PersistentVolumeClaim" $namespace (printf "data-%s-%d" $name $id) }}
-    {{- $nodes := dig "annotations" "milena/nodes" (ternary $.Values.nodes 3 (eq $id 0)) .metadata }}
-    {{- if ne (int $nodes) (int $.Values.nodes) }}
-      {{- fail (printf "nodes cannot change from %v to %v, because the claim %s holds the voters and replicas of that cluster; docs/operations/kubernetes.md describes how to grow one node to three, or to mirror the data" $nodes $.Values.nodes .metadata.name) }}
+{{- /* The claims outlive the release. Node 0 alone does not show how many voters its cluster had, so they are annotated. */}}
+{{- range (lookup "v1" "PersistentVolumeClaim" $namespace "").items }}
+  {{- if regexMatch (printf "^data-%s-[0-9]+$" $name) .metadata.name }}
+    {{- $id := .metadata.name | splitList "-" | last | atoi }}
+    {{- $before := dig "annotations" "milena/nodes" (ternary $voters 3 (eq $id 0)) .metadata }}
+    {{- $isRemoved := dig "annotations" "milena/decommissioned" "" .metadata }}
+    {{- if ne (int $before) $voters }}
+      {{- fail (printf "the voters cannot change from %v to %v, because the claim %s belongs to that cluster; docs/operations/kubernetes.md describes how to grow one node to three, or to mirror the data" $before $voters .metadata.name) }}
+    {{- else if and (ge $id $nodes) (not $isRemoved) }}
+      {{- fail (printf "nodes=%d would stop broker %d, which may have the only replicas of partitions; first run: kubectl exec %s-0 -- milena brokers decommission --id %d --execute && kubectl annotate pvc %s milena/decommissioned=true" $nodes $id $name $id .metadata.name) }}
+    {{- else if and (lt $id $nodes) $isRemoved (not (lookup "v1" "Pod" $namespace (printf "%s-%d" $name $id))) }}
+      {{- fail (printf "broker %d was decommissioned, and cannot start with its old volume; first run: kubectl delete pvc %s" $id .metadata.name) }}
     {{- end }}
   {{- end }}
 {{- end }}
@@ -86,13 +103,18 @@
     {{- fail (printf "storage.className cannot change from %q, because the volumes exist" (get $claim.spec "storageClassName")) }}
   {{- end }}
 
-  {{- /* A rollout starts with pod 2, whatever the state of the others. If that is the failed pod, it stops no second one. */}}
-  {{- if and (eq (int .status.readyReplicas) 2) (not $.Values.allowDegradedUpgrade) }}
-    {{- range lookup "v1" "Pod" $namespace (printf "%s-2" $name) | dig "status" "conditions" list }}
+  {{- /* A rollout starts with the last pod, whatever the state of the others. If that is the failed pod, it stops no second one. */}}
+  {{- $staying := int (min .spec.replicas $nodes) }}
+  {{- $ready := list }}
+  {{- range $id := until $staying }}
+    {{- range lookup "v1" "Pod" $namespace (printf "%s-%d" $name $id) | dig "status" "conditions" list }}
       {{- if and (eq .type "Ready") (eq .status "True") }}
-        {{- fail "one node is not ready, and a rollout would stop a second one; repair it first, or accept an outage with allowDegradedUpgrade=true" }}
+        {{- $ready = append $ready $id }}
       {{- end }}
     {{- end }}
+  {{- end }}
+  {{- if and (lt (len $ready) $staying) (gt (len $ready) 1) (has (int (sub $staying 1)) $ready) (not $.Values.allowDegradedUpgrade) }}
+    {{- fail "one node is not ready, and a rollout would stop a second one; repair it first, or accept an outage with allowDegradedUpgrade=true" }}
   {{- end }}
 {{- end }}
 {{- end }}

@@ -1,20 +1,26 @@
 {{/*
 The broker's configuration. It is part of the pod template, so a change reaches a node only when the rollout does.
-Kubernetes expands $(NAME), and the broker resolves ${dir:DIRECTORY:FILE}.
+Kubernetes expands $(NAME), and the broker resolves ${dir:DIRECTORY:FILE} and ${file:FILE:KEY}.
 */}}
 
 {{/* The keys that the value `config` can override. */}}
 {{- define "milena.defaults" -}}
-default.replication.factor: {{ .Values.nodes }}
+default.replication.factor: {{ min .Values.nodes 3 }}
 min.insync.replicas: {{ min .Values.nodes 2 }}
 {{- if .Values.racks }}
 replica.selector.class: org.apache.kafka.common.replica.RackAwareReplicaSelector
+{{- end }}
+{{- if and (dig "requests" "memory" "" (.Values.resources | default dict)) (not (dig "limits" "memory" "" .Values.resources)) }}
+milena.memory.bytes: $(MEMORY_REQUEST)
+{{- end }}
+{{- if .Values.tls.secret }}
+ssl.allow.dn.changes: true
 {{- end }}
 {{- if .Values.sasl.secret }}
 sasl.enabled.mechanisms: PLAIN,SCRAM-SHA-256,SCRAM-SHA-512
 {{- end }}
 {{- if .Values.console.service }}
-milena.console.hosts: {{ .Release.Name }}-console,{{ .Release.Name }}-console.{{ .Release.Namespace }}.svc
+milena.console.hosts: {{ include "milena.name" . }}-console,{{ include "milena.name" . }}-console.{{ .Release.Namespace }}.svc
 {{- end }}
 {{- end }}
 
@@ -24,11 +30,11 @@ milena.console.hosts: {{ .Release.Name }}-console,{{ .Release.Name }}-console.{{
 {{- $protocol := include "milena.protocol" . }}
 {{- $external := .Values.external.type }}
 {{- $voters := list }}
-{{- range until (int .Values.nodes) }}
-{{- $voters = append $voters (printf "%d@%s-%d.%s:9093" . $.Release.Name . $domain) }}
+{{- range until (int (include "milena.voters" .)) }}
+{{- $voters = append $voters (printf "%d@%s-%d.%s:9093" . (include "milena.name" $) . $domain) }}
 {{- end }}
 node.id: $(NODE_ID)
-process.roles: broker,controller
+process.roles: ${file:/etc/milena/profiles/nodes:roles.$(NODE_ID)}
 log.dirs: /var/lib/kafka/data
 controller.quorum.voters: {{ join "," $voters }}
 controller.listener.names: CONTROLLER
@@ -39,9 +45,10 @@ advertised.listeners: CLIENT://$(POD_HOST):9092,REPLICATION://$(POD_HOST):9091,C
   {{- if $external }},EXTERNAL://{{ include "milena.externalAddress" . }}{{ end }}
 listener.security.protocol.map: CLIENT:{{ $protocol }},REPLICATION:{{ $protocol }},CONTROLLER:{{ $protocol }}
   {{- if $external }},EXTERNAL:{{ $protocol }}{{ end }}
-config.providers: dir,env
+config.providers: dir,env,file
 config.providers.dir.class: org.apache.kafka.common.config.provider.DirectoryConfigProvider
 config.providers.env.class: org.apache.kafka.common.config.provider.EnvVarConfigProvider
+config.providers.file.class: org.apache.kafka.common.config.provider.FileConfigProvider
 milena.http.listener: $(BIND):9404
 milena.console: {{ .Values.console.mode | quote }}
 milena.console.listener: {{ ternary "$(BIND)" "127.0.0.1" .Values.console.service }}:9555
@@ -57,8 +64,8 @@ ssl.truststore.location: /etc/milena/tls/ca.crt
 {{- if .Values.tls.keystore }}
 ssl.keystore.location: /etc/milena/tls/{{ .Values.tls.keystore }}
 {{- else }}
-ssl.keystore.key: ${dir:/etc/milena/tls:tls.key}
-ssl.keystore.certificate.chain: ${dir:/etc/milena/tls:tls.crt}
+ssl.keystore.location: /etc/milena/tls/tls.crt
+milena.ssl.key.location: /etc/milena/tls/tls.key
 {{- end }}
 milena.registry.https: "on"
 {{- if and .Values.console.service (not .Values.console.url) }}

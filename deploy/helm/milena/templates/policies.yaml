@@ -4,7 +4,7 @@
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
-  name: {{ .Release.Name }}
+  name: {{ include "milena.name" . }}
   {{- include "milena.metadata" . | nindent 2 }}
 spec:
   podSelector:
@@ -23,7 +23,7 @@ spec:
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  name: {{ .Release.Name }}
+  name: {{ include "milena.name" . }}
   {{- include "milena.metadata" . | nindent 2 }}
 spec:
   maxUnavailable: 1

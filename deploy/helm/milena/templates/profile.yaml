@@ -1,10 +1,16 @@
-# The address and login of `kubectl exec POD -- milena …`.
+# The address and login of `kubectl exec POD -- milena …`, and the settings that differ between nodes.
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: {{ .Release.Name }}-profile
+  name: {{ include "milena.name" . }}-profile
   {{- include "milena.metadata" . | nindent 2 }}
 data:
+  # They are not in the pod template, so that adding a broker restarts no other one.
+  nodes: |
+    {{- range $id := until (int .Values.nodes) }}
+    roles.{{ $id }}=broker{{ if lt $id (int (include "milena.voters" $)) }},controller{{ end }}
+    port.{{ $id }}={{ add $.Values.external.firstNodePort $id }}
+    {{- end }}
   default: node
   node.properties: |
     config.providers=dir,env

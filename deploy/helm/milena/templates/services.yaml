@@ -2,7 +2,7 @@
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ .Release.Name }}-nodes
+  name: {{ include "milena.name" . }}-nodes
   {{- include "milena.metadata" . | nindent 2 }}
 spec:
   clusterIP: None
@@ -20,7 +20,7 @@ spec:
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ .Release.Name }}
+  name: {{ include "milena.name" . }}
   {{- include "milena.metadata" . | nindent 2 }}
 spec:
   selector:
@@ -35,7 +35,7 @@ spec:
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ .Release.Name }}-console
+  name: {{ include "milena.name" . }}-console
   {{- include "milena.metadata" . | nindent 2 }}
 spec:
   # A session belongs to one node.
@@ -51,7 +51,7 @@ spec:
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ $.Release.Name }}-external-{{ $id }}
+  name: {{ include "milena.name" $ }}-external-{{ $id }}
   {{- include "milena.metadata" $ | nindent 2 }}
   annotations: {{ toJson $.Values.external.annotations | replace "{id}" (toString $id) }}
 spec:
@@ -60,7 +60,7 @@ spec:
   publishNotReadyAddresses: true
   selector:
     {{- include "milena.selector" $ | nindent 4 }}
-    statefulset.kubernetes.io/pod-name: {{ $.Release.Name }}-{{ $id }}
+    statefulset.kubernetes.io/pod-name: {{ include "milena.name" $ }}-{{ $id }}
   ports:
     - name: external
       port: 9094

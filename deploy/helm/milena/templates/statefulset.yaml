@@ -3,10 +3,10 @@
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: {{ .Release.Name }}
+  name: {{ include "milena.name" . }}
   {{- include "milena.metadata" . | nindent 2 }}
 spec:
-  serviceName: {{ .Release.Name }}-nodes
+  serviceName: {{ include "milena.name" . }}-nodes
   replicas: {{ .Values.nodes }}
   # New nodes wait for each other, so they must start together.
   podManagementPolicy: Parallel
@@ -21,6 +21,7 @@ spec:
     metadata:
       labels:
         {{- include "milena.selector" . | nindent 8 }}
+        {{- with .Values.podLabels }}{{ toYaml . | nindent 8 }}{{ end }}
       {{- with .Values.podAnnotations }}
       annotations: {{ toJson . }}
       {{- end }}
@@ -28,6 +29,12 @@ spec:
       # The broker would read the variables of a Service named kafka, such as KAFKA_PORT, as settings.
       enableServiceLinks: false
       automountServiceAccountToken: false
+      {{- with include "milena.serviceAccount" . }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
+      {{- with .Values.priorityClassName }}
+      priorityClassName: {{ quote . }}
+      {{- end }}
       terminationGracePeriodSeconds: 300
       securityContext: {{ toJson .Values.podSecurityContext }}
       nodeSelector: {{ toJson .Values.nodeSelector }}
@@ -38,14 +45,15 @@ spec:
         - name: {{ quote . }}
         {{- end }}
       {{- end }}
+      {{- $affinity := deepCopy (.Values.affinity | default dict) }}
       {{- if .Values.separateWorkers }}
-      affinity:
-        podAntiAffinity:
-          requiredDuringSchedulingIgnoredDuringExecution:
-            - topologyKey: kubernetes.io/hostname
-              labelSelector:
-                matchLabels:
-                  {{- include "milena.selector" . | nindent 18 }}
+        {{- $kind := "requiredDuringSchedulingIgnoredDuringExecution" }}
+        {{- $pods := dict "matchLabels" (include "milena.selector" . | fromYaml) }}
+        {{- $terms := append (dig "podAntiAffinity" $kind list $affinity) (dict "topologyKey" "kubernetes.io/hostname" "labelSelector" $pods) }}
+        {{- $affinity = mergeOverwrite $affinity (dict "podAntiAffinity" (dict $kind $terms)) }}
+      {{- end }}
+      {{- with $affinity }}
+      affinity: {{ toJson . }}
       {{- end }}
       {{- if .Values.racks }}
       topologySpreadConstraints:
@@ -60,6 +68,9 @@ spec:
         - name: milena
           {{- $repository := required "set image.repository to the repository to which you pushed the image" .Values.image.repository }}
           image: "{{ $repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+          {{- with .Values.image.pullPolicy }}
+          imagePullPolicy: {{ . }}
+          {{- end }}
           command: [milena, --env]
           ports:
             - {name: replication, containerPort: 9091}
@@ -84,8 +95,15 @@ spec:
               valueFrom: {fieldRef: {fieldPath: status.podIP}}
             - name: HOST_IP
               valueFrom: {fieldRef: {fieldPath: status.hostIP}}
+            - name: MEMORY_REQUEST
+              valueFrom: {resourceFieldRef: {resource: requests.memory, divisor: "1"}}
+            {{- if eq .Values.external.type "NodePort" }}
+            # A change of the ports restarts the pods.
+            - name: FIRST_NODE_PORT
+              value: {{ quote .Values.external.firstNodePort }}
+            {{- end }}
             - name: POD_HOST
-              value: {{ .Release.Name }}-$(NODE_ID).{{ include "milena.domain" . }}
+              value: {{ include "milena.name" . }}-$(NODE_ID).{{ include "milena.domain" . }}
             - name: BIND
               value: {{ quote .Values.bindAddress }}
             # Commands in the pod find their profile in /etc/milena/profiles.
@@ -121,12 +139,18 @@ spec:
             {{- if .Values.sasl.secret }}
             - {name: sasl, mountPath: /etc/milena/sasl, readOnly: true}
             {{- end }}
+            {{- range .Values.extraVolumeMounts }}
+            - {{ toJson . }}
+            {{- end }}
       volumes:
+        {{- range .Values.extraVolumes }}
+        - {{ toJson . }}
+        {{- end }}
         - name: tmp
           emptyDir: {}
         - name: profile
           configMap:
-            name: {{ .Release.Name }}-profile
+            name: {{ include "milena.name" . }}-profile
         {{- with .Values.tls.secret }}
         - name: tls
           secret:
@@ -142,9 +166,9 @@ spec:
       kind: PersistentVolumeClaim
       metadata:
         name: data
-        # _checks.tpl reads these. This template is immutable, so the API server rejects a change even without Helm.
+        # _checks.tpl reads these. milena/nodes counts the voters. This template is immutable, so the API server rejects a change even without Helm.
         annotations:
-          milena/nodes: {{ quote .Values.nodes }}
+          milena/nodes: {{ include "milena.voters" . | quote }}
           milena/initial-protocol: {{ include "milena.protocol" . }}
           milena/initial-size: {{ .Values.storage.size }}
       spec:
