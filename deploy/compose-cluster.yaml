@@ -21,6 +21,7 @@ x-settings: &settings
   KAFKA_CONTROLLER_QUORUM_VOTERS: 1@milena-1:19093,2@milena-2:19093,3@milena-3:19093
   KAFKA_DEFAULT_REPLICATION_FACTOR: 3
   KAFKA_MIN_INSYNC_REPLICAS: 2
+  KAFKA_MILENA_CONSOLE_LISTENER: 0.0.0.0:9555
 
 services:
   milena-1:
@@ -31,6 +32,7 @@ services:
     ports:
       - 127.0.0.1:9092:9092
       - 127.0.0.1:9404:9404
+      - 127.0.0.1:9555:9555 # the console
     environment:
       <<: *settings
       KAFKA_NODE_ID: 1
@@ -43,6 +45,7 @@ services:
     ports:
       - 127.0.0.1:9093:9092
       - 127.0.0.1:9405:9404
+      - 127.0.0.1:9556:9555
     environment:
       <<: *settings
       KAFKA_NODE_ID: 2
@@ -55,6 +58,7 @@ services:
     ports:
       - 127.0.0.1:9094:9092
       - 127.0.0.1:9406:9404
+      - 127.0.0.1:9557:9555
     environment:
       <<: *settings
       KAFKA_NODE_ID: 3

@@ -18,11 +18,13 @@ services:
     ports:
       - 127.0.0.1:9092:9092
       - 127.0.0.1:9404:9404 # metrics and health checks
+      - 127.0.0.1:9555:9555 # the console
     environment:
       KAFKA_LISTENERS: INTERNAL://:19092,HOST://:9092
       KAFKA_ADVERTISED_LISTENERS: INTERNAL://milena:19092,HOST://localhost:9092
       KAFKA_LISTENER_SECURITY_PROTOCOL_MAP: INTERNAL:PLAINTEXT,HOST:PLAINTEXT
       KAFKA_INTER_BROKER_LISTENER_NAME: INTERNAL
+      KAFKA_MILENA_CONSOLE_LISTENER: 0.0.0.0:9555
     volumes:
       - data:/var/lib/kafka/data
 

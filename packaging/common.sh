@@ -10,8 +10,15 @@ version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
 host=$(uname -m)
 declare -A debian_arch=([x86_64]=amd64 [aarch64]=arm64)
 
-wheel_file() { echo "$packages/milena-$version-py3-none-manylinux2014_$1.manylinux_2_17_$1.whl"; }
-archive_file() { echo "$packages/milena-$version-linux-$1.tar.gz"; }
+# The "architecture" macos is aarch64-apple-darwin.
+rust_target() { if [[ $1 == macos ]]; then echo aarch64-apple-darwin; else echo "$1-unknown-linux-gnu"; fi; }
+archive_name() { if [[ $1 == macos ]]; then echo "milena-$version-macos-aarch64"; else echo "milena-$version-linux-$1"; fi; }
+archive_file() { echo "$packages/$(archive_name "$1").tar.gz"; }
+wheel_file() {
+    local platform=manylinux2014_$1.manylinux_2_17_$1
+    [[ $1 != macos ]] || platform=macosx_11_0_arm64
+    echo "$packages/milena-$version-py3-none-$platform.whl"
+}
 deb_file() { echo "$packages/milena_${version}_${debian_arch[$1]}.deb"; }
 image_file=$packages/milena-$version-image-$host.tar.gz
 
@@ -37,15 +44,15 @@ select_packages() {
     architectures=() kinds=() emulators=()
     for argument; do
         case $argument in
-            x86_64 | aarch64) architectures+=("$argument") ;;
+            x86_64 | aarch64 | macos) architectures+=("$argument") ;;
             wheel | archive | deb | image | chart) kinds+=("$argument") ;;
-            *) fail "usage: [x86_64|aarch64]... [wheel|archive|deb|image|chart]..." ;;
+            *) fail "usage: [x86_64|aarch64|macos]... [wheel|archive|deb|image|chart]..." ;;
         esac
     done
-    ((${#architectures[@]})) || architectures=(x86_64 aarch64)
+    ((${#architectures[@]})) || architectures=(x86_64 aarch64 macos)
     ((${#kinds[@]})) || kinds=(wheel archive deb image chart)
     for arch in "${architectures[@]}"; do
-        [[ $arch == "$host" ]] || emulators+=("qemu-$arch")
+        [[ $arch == "$host" || $arch == macos ]] || emulators+=("qemu-$arch")
     done
 }
 
@@ -68,7 +75,9 @@ for_each_package() {
     for arch in "${architectures[@]}"; do
         for kind in wheel archive deb image; do
             selected "$kind" || continue
-            if [[ $kind == image && $arch != "$host" ]]; then
+            if [[ $arch == macos && ($kind == deb || $kind == image) ]]; then
+                continue
+            elif [[ $kind == image && $arch != "$host" ]]; then
                 printf '\n-- image for %s: skipped on %s\n' "$arch" "$host"
             else
                 printf '\n-- %s for %s\n' "$kind" "$arch"

@@ -1,6 +1,7 @@
 # What packaging/check does with an installed package: bash scenarios.sh FUNCTION [BROKER_ARGUMENT...]
 #
 # It runs in a network namespace with `milena` on the PATH, and uses only tools that the container image has.
+# The GitHub workflow also runs it on a Mac.
 set -euo pipefail
 here=$(dirname "$0")
 server=(milena "${@:2}")

@@ -83,13 +83,13 @@ jobs:
   packages:
     if: github.event_name != 'pull_request'
     runs-on: ubuntu-24.04
-    timeout-minutes: 150
+    timeout-minutes: 200
     steps:
       - uses: actions/checkout@v5
       # The runner's image has Helm.
       - name: Install the tools
         run: |
-          rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --target aarch64-unknown-linux-gnu
+          rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --target aarch64-unknown-linux-gnu,aarch64-apple-darwin
           sudo apt-get update
           sudo apt-get install --yes build-essential python3-venv unzip qemu-user libc6-arm64-cross debhelper buildah
       - run: packaging/build
@@ -100,3 +100,32 @@ jobs:
           name: packages
           path: target/packages
           if-no-files-found: error
+
+  macos-packages:
+    needs: packages
+    runs-on: macos-15
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.11"
+      - uses: actions/download-artifact@v7
+        with:
+          name: packages
+          path: target/packages
+      - name: Run the README's first example with the archive
+        run: |
+          brew install bash coreutils
+          mkdir target/work
+          cp packaging/scenarios.sh README.md target/work
+          cd target/work
+          tar -xf ../packages/milena-*-macos-aarch64.tar.gz --strip-components 1
+          PATH=$PWD/bin:$(brew --prefix coreutils)/libexec/gnubin:$PATH
+          "$(brew --prefix)/bin/bash" scenarios.sh first_example
+          "$(brew --prefix)/bin/bash" scenarios.sh record_is_kept
+      - name: Test the wheel
+        run: |
+          pip install confluent-kafka==2.16.1 pytest==8.4.2 target/packages/milena-*-macosx_*.whl
+          cp -r python/tests "$RUNNER_TEMP/tests"
+          cd "$RUNNER_TEMP" && pytest -q tests
