@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, RwLock};
 use std::time::Duration;
 
@@ -66,6 +67,7 @@ pub enum Call {
 pub struct RegistryLink {
     calls: OnceLock<mpsc::Sender<Call>>,
     outage: ArcSwapOption<String>,
+    is_importing: AtomicBool,
     /// The ids that the registry has found since its last change. Their batches need no call.
     confirmed: RwLock<BTreeSet<SchemaUse>>,
     /// The address of the REST API, once its port is open.
@@ -108,6 +110,15 @@ impl RegistryLink {
 
     pub fn set_outage(&self, reason: Option<String>) {
         self.outage.store(reason.map(Arc::new));
+    }
+
+    pub fn set_importing(&self, is_importing: bool) {
+        self.is_importing.store(is_importing, Ordering::Relaxed);
+    }
+
+    /// Whether the whole registry is in the mode IMPORT.
+    pub fn is_importing(&self) -> bool {
+        self.is_importing.load(Ordering::Relaxed)
     }
 
     /// Returns why the registry cannot serve all reads, if it cannot.

@@ -1,18 +1,18 @@
 //! `milena schemas`: lists, shows, compares, deletes and configures the subjects of a schema registry.
 
+mod config;
 mod copy;
 mod files;
 
 use std::process::ExitCode;
 
-use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
 use crate::registry::{Registry, RegistryArguments};
 use crate::session::{self, Done, Session, SessionArguments};
 use crate::table::Table;
-use milena_registry::client::{Schema, optional, parse_id, path};
+use milena_registry::client::{Schema, optional, parse_id};
 use milena_wire::model::shown;
 
 /// The arguments of `milena schemas`.
@@ -73,18 +73,8 @@ enum Action {
         #[arg(long)]
         permanent: bool,
     },
-    /// Show or change the compatibility level and the mode.
-    Config {
-        /// Subject [default: the whole registry]
-        #[arg(value_parser = NonEmptyStringValueParser::new())]
-        subject: Option<String>,
-        /// NONE, or BACKWARD, FORWARD or FULL, each optionally with _TRANSITIVE
-        #[arg(long, value_name = "LEVEL")]
-        compatibility: Option<String>,
-        /// READWRITE, READONLY, READONLY_OVERRIDE or IMPORT
-        #[arg(long, conflicts_with = "compatibility")]
-        mode: Option<String>,
-    },
+    /// Show or change the compatibility level, the mode and the other settings.
+    Config(config::ConfigArguments),
     /// Copy all schemas and settings from another registry, keeping ids and versions.
     ///
     /// The source is only read. Nothing is copied if the target uses one of its ids or versions for
@@ -136,18 +126,7 @@ pub(super) fn run(arguments: &SchemasArguments) -> ExitCode {
                 }
                 it.delete(subject, *version, *permanent).await
             }
-            Action::Config {
-                subject,
-                compatibility,
-                mode,
-            } => {
-                it.config(
-                    subject.as_deref().unwrap_or_default(),
-                    compatibility.as_deref(),
-                    mode.as_deref(),
-                )
-                .await
-            }
+            Action::Config(config) => it.config(config).await,
             Action::Copy(copy) => it.copy(copy).await,
         }
     };
@@ -263,27 +242,6 @@ impl Command<'_> {
         self.session.print_result(
             &format!("{action} {noun} {numbers} of {subject}."),
             &json!({ "deleted": versions }),
-        );
-        Ok(())
-    }
-
-    async fn config(&self, subject: &str, level: Option<&str>, mode: Option<&str>) -> Done {
-        let changes = [
-            ("PUT /config/", "compatibility", level),
-            ("PUT /mode/", "mode", mode),
-        ];
-        if let Some((route, name, Some(value))) = changes.into_iter().find(|it| it.2.is_some()) {
-            let value = value.to_uppercase();
-            let change = json!({ name: value });
-            self.registry.send(&path(route, subject), &change).await?;
-            self.session
-                .print_result(&format!("{name}={value}"), &change);
-            return Ok(());
-        }
-        let [level, mode] = self.registry.settings(subject).await?;
-        self.session.print_result(
-            &format!("compatibility={level}\nmode={mode}"),
-            &json!({ "compatibility": level, "mode": mode }),
         );
         Ok(())
     }

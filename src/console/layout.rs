@@ -94,6 +94,7 @@ const CONFIRMATIONS: &[(&str, &str)] = &[
     ("topic-deleted", "Topic deleted."),
     ("records-deleted", "Records deleted."),
     ("produced", "Record produced."),
+    ("registered", "Schema registered."),
     ("first-record", "This is the first record of its partition."),
     ("last-record", "This is the last record of its partition."),
     ("reset", "Offsets reset."),

@@ -27,6 +27,14 @@ pub(crate) async fn has_subject(_: &Context, _: &str) -> bool {
     false
 }
 
+pub(crate) async fn editable(
+    _: &Context,
+    _: &ConsumerRecord,
+    _: Part,
+) -> Option<(String, [String; 3])> {
+    None
+}
+
 pub(crate) async fn encode(_: &Context, _: &str, _: Part, _: &[u8]) -> Result<Vec<u8>> {
     Err(PageError::invalid("This node has no schema registry."))
 }

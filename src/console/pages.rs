@@ -18,6 +18,8 @@ pub(crate) mod record;
 pub(crate) mod record_streams;
 pub(crate) mod records;
 #[cfg(feature = "registry")]
+pub(crate) mod schema_registration;
+#[cfg(feature = "registry")]
 pub(crate) mod schemas;
 mod share_groups;
 pub(crate) mod single_sign_on;

@@ -2,6 +2,7 @@
 //! transaction status. A record must match all that are given.
 
 mod condition;
+mod instant;
 mod json_path;
 
 use std::cell::Cell;
@@ -154,7 +155,7 @@ mod tests {
     #[test]
     fn conditions_select_json_fields_and_compare_numbers_exactly() {
         let json = r#" {"id": 9007199254740993, "total":12.50, "debt":-0.5, "zip":"01067", "a.b=":null, "none":[],
-            "customer":{"name":"M\u00fcller"}, "day":"2026-03-01", "tags":["new","gift"],
+            "customer":{"name":"M\u00fcller"}, "day":"2026-03-01", "at":"2026-01-02T09:30:00.000Z", "opens":"09:30:00.000", "tags":["new","gift"],
             "items":[{"sku":"a","n":1},{"sku":"b","n":1e999}]}"#;
         for filter in [
             "id=9007199254740993",
@@ -172,6 +173,12 @@ mod tests {
             "customer",
             "none",
             "day>=2026-03",
+            "at>=2026-01-02T09:30:00Z",
+            "at=2026-01-02T10:30+01:00",
+            "at<2026-01-02T05:00:00-05:00",
+            "at>2026-01-02 09:29",
+            "day=2026-03-01T00:00:00Z",
+            "opens<=09:30",
             "tags=gift",
             "tags!=old",
             "items.sku=b",

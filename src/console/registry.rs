@@ -157,6 +157,26 @@ pub(crate) async fn has_subject(cx: &Context, subject: &str) -> bool {
     }
 }
 
+/// Returns the JSON of a part with its subject, version and message, if the form can encode it again.
+pub(crate) async fn editable(
+    cx: &Context,
+    record: &ConsumerRecord,
+    part: Part,
+) -> Option<(String, [String; 3])> {
+    let decoder = Decoder::new(client(cx).ok()?, Rc::clone(&cx.state.codecs));
+    let found = timeout(SUBJECT_TIMEOUT, Box::pin(decoder.editable(record, part)))
+        .await
+        .ok()??;
+    Some((
+        found.json,
+        [
+            found.subject,
+            found.version.to_string(),
+            found.message.unwrap_or_default(),
+        ],
+    ))
+}
+
 /// Encodes a part with the schema that the produce form selects.
 pub(crate) async fn encode(cx: &Context, topic: &str, part: Part, json: &[u8]) -> Result<Vec<u8>> {
     let name = part.name();

@@ -16,13 +16,13 @@ use crate::context::Context;
 use crate::error::{PageError, Result};
 use crate::host::Caller;
 use crate::layout::{self, Page};
-#[cfg(feature = "registry")]
-use crate::pages::schemas;
 use crate::pages::{
     acls, balance, brokers, configs, groups, health, login, offset_reset, overview, produce,
     quotas, reassignments, record, record_streams, records, single_sign_on, topic_changes, topics,
     transactions, users, why,
 };
+#[cfg(feature = "registry")]
+use crate::pages::{schema_registration, schemas};
 use crate::params::{Params, link};
 use crate::response::{self, Body};
 use crate::scan::Direction;
@@ -70,6 +70,9 @@ pub(crate) async fn serve(
         _ if settings.requires_login && cx.session.is_none() => {
             response::redirect(&link("/login", &[("next", &cx.link_with(&[]))]))
         }
+        // A schema is too large for a URL, so its check is posted although it changes nothing.
+        #[cfg(feature = "registry")]
+        _ if schema_registration::is_check(&cx) => get(Rc::new(cx), request).await,
         _ if is_post => post(&cx).await,
         _ => get(Rc::new(cx), request).await,
     }
@@ -196,6 +199,8 @@ async fn page(cx: &Context) -> Result<Page> {
         "/schema" => schemas::version(cx).await,
         #[cfg(feature = "registry")]
         "/schema/changes" => schemas::changes(cx).await,
+        #[cfg(feature = "registry")]
+        "/schema/register" => schema_registration::form(cx).await,
         "/groups" => groups::list(cx).await,
         "/group" => groups::detail(cx).await,
         "/group/why" => why::group(cx).await,
@@ -243,6 +248,8 @@ async fn change(cx: &Context) -> Result<String> {
         "/topic/delete-records" => topic_changes::delete_records(cx).await,
         "/topic/delete" => topic_changes::delete(cx).await,
         "/topic/produce" => produce::send(cx).await,
+        #[cfg(feature = "registry")]
+        "/schema/register" => schema_registration::register(cx).await,
         "/group/reset" => offset_reset::commit(cx).await,
         "/group/delete" => groups::delete(cx).await,
         "/transaction/abort" => transactions::abort(cx).await,

@@ -1,8 +1,10 @@
-//! Translates the regular expressions of Java and of RE2/J, which Kafka's users write, to those of
-//! the `regex` crate.
+//! Translates the regular expressions of Java, ECMA-262 and RE2/J, which Kafka's users write, to
+//! those of the `regex` crate.
 
 #![warn(missing_docs)]
 
+#[doc(hidden)]
+pub mod ecma_regex;
 #[doc(hidden)]
 pub mod java_regex;
 pub mod topic_pattern;

@@ -4,7 +4,6 @@
 //! directly after those from which the state was replayed.
 
 mod compatibility;
-mod contracts;
 mod deletion;
 mod queries;
 mod registration;
@@ -118,6 +117,12 @@ impl Registry {
         Ok(plan)
     }
 
+    /// Whether the whole registry is in the mode IMPORT, and so issues no ids.
+    pub fn is_importing(&self) -> bool {
+        let mode = self.settings(Key::Mode, "").filter(|it| it.0 == "mode");
+        mode.last().is_some_and(|(_, mode)| mode == "IMPORT")
+    }
+
     /// Whether a successful response to `request` would be the same with a newer state, except after
     /// a hard deletion. With contexts, a newer subject can select another one.
     pub fn is_final(&self, request: &Request<'_>) -> bool {
@@ -147,17 +152,17 @@ impl<'a> Planner<'a> {
             Route::SubjectsOfId(id) => self.uses_of_id(id, subject, false),
             Route::VersionsOfId(id) => self.uses_of_id(id, subject, true),
             Route::Versions => self.version_numbers(subject),
-            Route::Version(selector, view) => {
+            Route::Version(selector, view) => self.in_any_context(subject, |subject| {
                 self.authorize(Action::Describe, subject)?;
                 self.show(
                     self.select(subject, selector, self.request.flag("deleted"))?,
                     view,
                 )
-            }
+            }),
             Route::WithMetadata => self.latest_with_metadata(subject),
             Route::ReferencedBy(selector) => self.referenced_by(subject, selector),
             Route::Register => self.register(subject),
-            Route::Lookup => self.lookup(subject),
+            Route::Lookup => self.in_any_context(subject, |subject| self.lookup(subject)),
             Route::Test(selector) => self.test(subject, selector),
             Route::DeleteSubject => self.delete_subject(given),
             Route::DeleteVersion(selector) => self.delete_version(given, selector),
@@ -165,6 +170,31 @@ impl<'a> Planner<'a> {
             Route::Put(setting) => self.put_setting(setting, given),
             Route::Delete(setting) => self.delete_setting(setting, given),
         }
+    }
+
+    /// Plans a read. An unqualified subject that the default context lacks is searched in the others,
+    /// because a deserializer requests the references of a schema without its context.
+    fn in_any_context(&self, subject: &str, plan: impl Fn(&str) -> Result<Plan>) -> Result<Plan> {
+        let result = plan(subject);
+        let is_unknown = result
+            .as_ref()
+            .is_err_and(|it| it.code == Code::SubjectNotFound)
+            && self.latest(subject, true).is_err();
+        if !is_unknown || self.request.context.is_some() || !subject::context(subject).is_empty() {
+            return result;
+        }
+        let mut others = self.registry.last_ids.keys().filter_map(|prefix| {
+            let qualified = format!("{prefix}{subject}");
+            self.latest(&qualified, true).ok()?;
+            plan(&qualified)
+                .map(Some)
+                .or_else(|error| match error.code {
+                    Code::Unfinished | Code::TooLarge => Err(error),
+                    _ => Ok(None),
+                })
+                .transpose()
+        });
+        others.next().unwrap_or(result)
     }
 
     fn permits(&self, action: Action, subject: &str) -> bool {

@@ -26,6 +26,11 @@ use printer::Form;
 pub struct AvroSchema(Model);
 
 impl AvroSchema {
+    /// Checks that the defaults of the schema's own fields match their types.
+    pub(crate) fn validate_defaults(&self, budget: &Budget) -> Result<(), SchemaError> {
+        defaults::validate(&self.0, budget)
+    }
+
     pub(crate) fn decode(&self, payload: &[u8], out: &mut Output) -> payload::Result<()> {
         decoder::decode(&self.0, payload, out)
     }
@@ -47,11 +52,7 @@ impl Format for AvroSchema {
         validation: Validation,
         budget: &Budget,
     ) -> Result<Self, SchemaError> {
-        let model = parser::parse(text, dependencies, validation, budget)?;
-        if validation == Validation::New {
-            defaults::validate(&model, budget)?;
-        }
-        Ok(AvroSchema(model))
+        parser::parse(text, dependencies, validation, budget).map(AvroSchema)
     }
 
     fn canonical(&self) -> Result<String, SchemaError> {

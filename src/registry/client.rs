@@ -3,9 +3,12 @@
 mod copy;
 mod decoder;
 mod encoder;
+mod rehearsal;
 mod schemas;
+mod submission;
 #[cfg(test)]
 mod tests;
+mod windows;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::DeserializeOwned;
@@ -13,8 +16,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 pub use self::copy::{Contents, Copied};
-pub use self::decoder::{CodecCache, Decoded, Decoder};
+pub use self::decoder::{CodecCache, Decoded, Decoder, Editable};
 pub use self::encoder::Encoder;
+pub use self::submission::Verdict;
 use crate::error::{ApiError, Code};
 pub use crate::payload::PayloadError;
 pub use crate::records::SchemaFields as Schema;
@@ -202,20 +206,27 @@ impl<T: Transport> Client<T> {
         ])
     }
 
+    /// Returns the configuration that applies to a subject, or globally.
+    pub async fn config(&self, subject: &str) -> Result<Value> {
+        self.effective("GET /config/", subject).await
+    }
+
     pub async fn level(&self, subject: &str) -> Result<String> {
         self.setting("GET /config/", subject, "compatibilityLevel")
             .await
     }
 
     /// Some registries have no settings for an unknown subject.
+    async fn effective(&self, prefix: &str, subject: &str) -> Result<Value> {
+        let line = path(prefix, subject) + "?defaultToGlobal=true";
+        match optional(self.call(&line).await)? {
+            Some(values) => Ok(values),
+            None => self.call(&path(prefix, "")).await,
+        }
+    }
+
     async fn setting(&self, prefix: &str, subject: &str, field: &str) -> Result<String> {
-        let values: Value = match optional(
-            self.call(&(path(prefix, subject) + "?defaultToGlobal=true"))
-                .await,
-        )? {
-            Some(values) => values,
-            None => self.call(&path(prefix, "")).await?,
-        };
+        let values = self.effective(prefix, subject).await?;
         Ok(values[field].as_str().unwrap_or("unknown").to_owned())
     }
 }

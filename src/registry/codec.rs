@@ -72,7 +72,7 @@ impl Codec {
         let mut output = Output::for_payload(payload);
         match &self.schema {
             Compiled::Avro(schema) => schema.decode(payload, &mut output)?,
-            Compiled::Protobuf(schema) => schema.decode(header, payload, &mut output)?,
+            Compiled::Protobuf(schema) => drop(schema.decode(header, payload, &mut output)?),
             Compiled::Json(validator) => {
                 let json = Json::parse(utf8(payload)?)?;
                 match validator.check(&json, &Budget::new(STEPS_MAX)) {
@@ -82,6 +82,23 @@ impl Codec {
             }
         }
         Ok(output.into_text())
+    }
+
+    /// Returns the name of a Protobuf record's message.
+    pub(crate) fn message_of(&self, header: Option<&[u8]>, payload: &[u8]) -> Option<String> {
+        let Compiled::Protobuf(schema) = &self.schema else {
+            return None;
+        };
+        let message = schema.decode(header, payload, &mut Output::for_payload(payload));
+        Some(message.ok()?.full_name().to_owned())
+    }
+
+    /// Returns a warning if some clients would take a Protobuf message for another one.
+    pub(crate) fn ambiguity(&self, message: Option<&str>) -> Option<String> {
+        match &self.schema {
+            Compiled::Protobuf(schema) => schema.ambiguity(message),
+            _ => None,
+        }
     }
 
     /// Appends what follows the id. `message` selects a Protobuf message other than the first.
@@ -99,7 +116,7 @@ impl Codec {
             Compiled::Avro(schema) => schema.encode(text, &budget, out),
             Compiled::Json(validator) => {
                 let json = Json::parse(text)?;
-                validator.check(&json, &budget)?;
+                validator.check_new(&json, &budget)?;
                 out.extend(json.to_string().as_bytes());
                 Ok(())
             }

@@ -40,7 +40,7 @@ pub trait Format: Sized {
 }
 
 /// A referenced schema.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Dependency<'a> {
     /// An Avro full name, an import path or a `$ref`.
     pub name: &'a str,

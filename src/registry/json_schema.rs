@@ -73,7 +73,8 @@ impl Format for JsonSchema {
     ) -> Result<Self, SchemaError> {
         let root = parse_document(text, budget)?;
         let documents = parse_dependencies(dependencies, budget)?;
-        let resolver = references::Resolver::new(&root, &documents, validation, budget)?;
+        let resolver =
+            references::Resolver::new(&root, &documents, keywords::Draft::V7, validation, budget)?;
         Ok(JsonSchema {
             graph: compiler::compile(resolver, budget)?,
             canonical: root.to_string(),

@@ -8,6 +8,8 @@ mod api;
 pub mod avro;
 pub mod client;
 mod codec;
+mod contracts;
+mod decimal;
 mod error;
 pub mod format;
 pub mod json;

@@ -136,6 +136,16 @@ impl Output {
         self.write(format_args!("{}:", Quoted(name)))
     }
 
+    /// Adds a member to the text, if that is an object.
+    pub(crate) fn extend_object(&mut self, name: &str, json: impl Display) -> Result<()> {
+        if !self.text.ends_with('}') {
+            return Ok(());
+        }
+        self.text.pop();
+        self.member(name)?;
+        self.write(format_args!("{json}}}"))
+    }
+
     pub(crate) fn float(&mut self, number: impl Into<f64> + fmt::Debug + Copy) -> Result<()> {
         match number.into() {
             f64::INFINITY => self.write(r#""Infinity""#),

@@ -11,7 +11,10 @@ mod builtin;
 mod compatibility;
 mod decoder;
 mod descriptor;
+mod editions;
+mod encoder;
 mod fields;
+mod indexes;
 mod limits;
 mod linker;
 mod messages;
@@ -31,6 +34,7 @@ use base64::engine::general_purpose::STANDARD;
 use prost_reflect::FileDescriptor;
 use prost_reflect::prost_types::FileDescriptorProto;
 
+pub(crate) use self::linker::Imports;
 use crate::format::{Budget, Check, Dependency, Format, Incompatibility, SchemaError, Validation};
 
 /// A `.proto` file, linked with its imports.
@@ -38,9 +42,32 @@ use crate::format::{Budget, Check, Dependency, Format, Incompatibility, SchemaEr
 pub struct ProtobufSchema {
     source: FileDescriptorProto,
     linked: FileDescriptor,
+    /// Whether the text declares map entries as messages, as that of a descriptor does.
+    declares_map_entries: bool,
+}
+
+impl<'a> Imports<'a> {
+    /// Parses a schema. Its imports are linked only if they differ from those of the previous one.
+    pub(crate) fn parse(
+        &mut self,
+        text: &str,
+        dependencies: &[Dependency<'a>],
+        validation: Validation,
+        budget: &Budget,
+    ) -> Result<ProtobufSchema, SchemaError> {
+        linker::load(text, dependencies, Some(self), validation, budget).map(ProtobufSchema::new)
+    }
 }
 
 impl ProtobufSchema {
+    fn new((source, linked): (FileDescriptorProto, FileDescriptor)) -> ProtobufSchema {
+        ProtobufSchema {
+            declares_map_entries: indexes::declares_map_entries(&source.message_type),
+            source,
+            linked,
+        }
+    }
+
     /// Returns the linked file. Its messages, including map entries, are in the order of the wire
     /// format's indexes.
     pub fn file(&self) -> &FileDescriptor {
@@ -59,8 +86,7 @@ impl Format for ProtobufSchema {
         validation: Validation,
         budget: &Budget,
     ) -> Result<ProtobufSchema, SchemaError> {
-        let (source, linked) = linker::load(text, dependencies, validation, budget)?;
-        Ok(ProtobufSchema { source, linked })
+        linker::load(text, dependencies, None, validation, budget).map(ProtobufSchema::new)
     }
 
     fn canonical(&self) -> Result<String, SchemaError> {

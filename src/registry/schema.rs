@@ -1,5 +1,7 @@
 //! A schema of any format: its stored definition, and its parsed form.
 
+use std::fmt;
+use std::str::FromStr;
 use std::sync::OnceLock;
 
 use md5::{Digest as _, Md5};
@@ -30,6 +32,32 @@ pub struct Reference {
     pub version: i32,
 }
 
+impl FromStr for Reference {
+    type Err = &'static str;
+
+    /// Without a version, the reference is to the latest one.
+    fn from_str(text: &str) -> Result<Reference, &'static str> {
+        let (name, target) = text
+            .split_once('=')
+            .ok_or("expected NAME=SUBJECT or NAME=SUBJECT:VERSION")?;
+        let numbered = target
+            .rsplit_once(':')
+            .and_then(|(subject, version)| Some((subject, version.parse().ok()?)));
+        let (subject, version) = numbered.unwrap_or((target, -1));
+        Ok(Reference {
+            name: name.to_owned(),
+            subject: subject.to_owned(),
+            version,
+        })
+    }
+}
+
+impl fmt::Display for Reference {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(out, "{}={}:{}", self.name, self.subject, self.version)
+    }
+}
+
 /// Everything that distinguishes one schema id from another.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Definition {
@@ -58,16 +86,22 @@ impl Definition {
 
     pub(crate) fn bytes(&self) -> usize {
         const REFERENCE_OVERHEAD: usize = 160;
-        let texts = self
-            .metadata
-            .iter()
-            .chain(&self.rule_set)
-            .chain([&self.text]);
         let references = self
             .references
             .iter()
             .map(|it| it.name.len() + 2 * it.subject.len() + REFERENCE_OVERHEAD);
-        texts.map(|text| text.len()).chain(references).sum()
+        self.text.len() + self.contract_bytes() + references.sum::<usize>()
+    }
+
+    pub(crate) fn contract_bytes(&self) -> usize {
+        let parts = self.metadata.iter().chain(&self.rule_set);
+        parts.map(|json| json.len()).sum()
+    }
+
+    /// Whether the text is a `FileDescriptorProto` in Base64. Every `.proto` statement has a character
+    /// outside that alphabet.
+    pub(crate) fn is_descriptor(&self) -> bool {
+        self.kind == SchemaType::Protobuf && !self.text.contains([';', '{'])
     }
 }
 

@@ -13,8 +13,9 @@ use serde_json::{Map, Value};
 
 use crate::error::{Code, Result};
 use crate::format::{Budget, Dependency, SCHEMA_BYTES_MAX, SchemaError, Validation};
+use crate::protobuf::Imports;
 use crate::records::{ClusterValue, Key, Record, SchemaFields};
-use crate::schema::{Definition, Digest, Parsed, Stored};
+use crate::schema::{Definition, Digest, Parsed, SchemaType, Stored};
 use crate::subject;
 use milena_wire::record::schema_id::SchemaId;
 
@@ -226,6 +227,22 @@ impl Registry {
             validation,
             budget,
         )?)
+    }
+
+    /// Parses one of several versions, which share their `imports`.
+    pub(crate) fn parse_version<'a>(
+        &'a self,
+        version: &'a Version,
+        imports: &mut Imports<'a>,
+        budget: &Budget,
+    ) -> Result<Parsed> {
+        let definition = &version.schema.definition;
+        if definition.kind != SchemaType::Protobuf {
+            return self.parse(version.context(), definition, Validation::Stored, budget);
+        }
+        let dependencies = self.dependencies(version.context(), definition)?;
+        let schema = imports.parse(&definition.text, &dependencies, Validation::Stored, budget)?;
+        Ok(Parsed::Protobuf(Box::new(schema)))
     }
 
     pub(crate) fn dependencies<'a>(

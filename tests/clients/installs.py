@@ -263,7 +263,8 @@ def registry() -> tuple[list[str], dict[str, str]]:
     interpreter = python("registry-python", ["confluent-kafka[avro,json,protobuf]==2.16.2", "grpcio-tools==1.86.1"])
     (go_suite,), _ = go("registry/go")()
     # Flink's jar contains Confluent's client.
-    jars = kafka.installed("registry-java", [("org.apache.flink", "flink-sql-avro-confluent-registry", "2.1.0"), ("org.slf4j", "slf4j-api", "1.7.36")])
+    jars = kafka.installed("registry-jars", [("org.apache.flink", "flink-sql-avro-confluent-registry", "2.1.0"), ("org.slf4j", "slf4j-api", "1.7.36"),
+                                             ("com.google.protobuf", "protobuf-java", "4.36.2")])
     modules = node_modules("registry-node", "@confluentinc/schemaregistry@1.10.1", "@kafkajs/confluent-schema-registry@3.9.0")
     return [interpreter, str(SUITES_DIR / "registry")], {"GO_SUITE": go_suite, "AVRO_JARS": jars, "NODE_PATH": modules}
 

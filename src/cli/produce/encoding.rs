@@ -6,6 +6,7 @@ use clap::Args;
 
 use crate::registry::RegistryArguments;
 use crate::session::{Failure, Session};
+use crate::warn;
 use milena_client::record_json::JsonRecord;
 use milena_registry::client::Encoder;
 use milena_wire::record::schema_id::{Part, SchemaId};
@@ -57,6 +58,7 @@ impl SchemaArguments {
                 .select(&self.key_message, &self.value_message)
                 .as_deref();
             let encoder = registry.encoder(&subject, version, message).await?;
+            encoder.warning().iter().for_each(|it| warn(it));
             encoders[part as usize] = Some((subject, encoder));
         }
         Ok(Encoders(encoders))

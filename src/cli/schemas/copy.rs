@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::Command;
 use crate::session::{Done, Failure};
-use crate::{fail, registry};
+use crate::{fail, registry, warn};
 use milena_registry::client::Copied;
 
 #[derive(Debug, Args)]
@@ -18,7 +18,7 @@ pub(super) struct CopyArguments {
     /// Properties file for the source: basic.auth.user.info, bearer.auth.token and ssl.*
     #[arg(long, value_name = "FILE")]
     from_config: Option<PathBuf>,
-    /// Only look for conflicts, and count what would be copied
+    /// Only look for conflicts and for what would be rejected, and count what would be copied
     #[arg(long)]
     dry_run: bool,
 }
@@ -52,11 +52,19 @@ impl Command<'_> {
             &format!("{action} {added} new versions. The source has {versions} versions in {subjects} subjects."),
             &json!({ "subjects": subjects, "versions": versions, "added": added, "failures": failures }),
         );
+        for reason in contents.unparsable() {
+            warn(&format!(
+                "a schema is copied only as text, so it cannot be compared or decoded: {reason}"
+            ));
+        }
         for failure in &failures {
             fail(failure);
         }
         if failures.is_empty() {
             return Ok(());
+        }
+        if arguments.dry_run {
+            return Err("the copy would be incomplete. Correct the source first".into());
         }
         Err("the copy is incomplete, so the target stays in the mode IMPORT. Correct the source and run the command again, or accept the result with: milena schemas config --mode READWRITE".into())
     }

@@ -9,7 +9,7 @@ use super::Command;
 use crate::selection::missing;
 use crate::session::{Done, Failure, read_text};
 use crate::warn;
-use milena_registry::client::{self, Reference, Schema, SchemaType, optional, path};
+use milena_registry::client::{Reference, Schema, SchemaType, Verdict};
 
 /// The exit statuses of `check`.
 const REJECTED: u8 = 1;
@@ -32,24 +32,10 @@ pub(super) struct FileArguments {
     /// Format of the schema [default: by the extension .avsc, .proto or .json]
     #[arg(long = "type", value_enum, value_name = "FORMAT", ignore_case = true)]
     kind: Option<Kind>,
-    /// Registered schema for a type name, an import path or a $ref (repeatable)
-    #[arg(long, value_name = "NAME=SUBJECT[:VERSION]", value_parser = reference)]
+    /// Registered schema for a type name, an import path or a $ref (repeatable) [default: those of the
+    /// latest version, if the file needs any]
+    #[arg(long, value_name = "NAME=SUBJECT[:VERSION]")]
     reference: Vec<Reference>,
-}
-
-fn reference(text: &str) -> Result<Reference, &'static str> {
-    let (name, target) = text
-        .split_once('=')
-        .ok_or("expected NAME=SUBJECT or NAME=SUBJECT:VERSION")?;
-    let numbered = target
-        .rsplit_once(':')
-        .and_then(|(subject, version)| Some((subject, version.parse().ok()?)));
-    let (subject, version) = numbered.unwrap_or((target, -1));
-    Ok(Reference {
-        name: name.to_owned(),
-        subject: subject.to_owned(),
-        version,
-    })
 }
 
 impl FileArguments {
@@ -116,46 +102,31 @@ impl Command<'_> {
             .ok_or(Failure::stopped(REJECTED))
     }
 
-    /// Returns the registry's response, or one of the same form.
-    async fn verdict(
-        &self,
-        subject: &str,
-        schema: &Schema,
-        compared: &[i32],
-    ) -> client::Result<Value> {
-        let send = async |version: &str| {
-            let line = path("POST /compatibility/subjects/", subject);
-            self.registry
-                .send(&format!("{line}/versions{version}?verbose=true"), schema)
-                .await
-        };
-        let mut verdict = optional(send("").await)?;
-        // Karapace compares with one version at a time.
-        for number in compared {
-            if verdict.is_none() {
-                verdict = Some(send(&format!("/{number}")).await?)
-                    .filter(|it| it["is_compatible"] != true);
-            }
+    async fn schema(&self, arguments: &FileArguments) -> Result<Schema, Failure> {
+        let mut schema = arguments.schema()?;
+        if schema.resembles_a_record() {
+            warn(&format!(
+                "{} looks like a sample record; as a JSON Schema without \"type\" or \"properties\", it accepts nearly everything",
+                arguments.file.display()
+            ));
         }
-        let Some(rejection) = verdict.filter(|it| it["is_compatible"] != true) else {
-            return Ok(json!({ "is_compatible": true }));
-        };
-        // Registering an existing version succeeds, whatever came after it.
-        let known = optional(
-            self.registry
-                .send(&path("POST /subjects/", subject), schema)
-                .await,
-        )?;
-        Ok(known.map_or(rejection, |it| json!({ "is_compatible": true, "messages": [format!("It is already version {}.", it["version"])] })))
+        let subject = arguments.subject();
+        if let Some(version) = self
+            .registry
+            .complete_references(&subject, &mut schema)
+            .await?
+        {
+            self.session
+                .note(&format!("The references of version {version} apply."));
+        }
+        Ok(schema)
     }
 
     async fn print_verdict(&self, arguments: &FileArguments) -> Result<bool, Failure> {
-        let schema = arguments.schema()?;
         let subject = arguments.subject();
-        let mut versions =
-            optional(self.registry.versions(&subject, false).await)?.unwrap_or_default();
-        let is_new = versions.is_empty();
-        if is_new {
+        let schema = self.schema(arguments).await?;
+        let verdict = self.registry.verdict(&subject, &schema).await?;
+        if verdict.is_first {
             let message = missing("subject", &subject, &self.registry.subjects(false).await?);
             // A check against a guessed subject could never fail.
             if arguments.subject.is_none() {
@@ -163,40 +134,27 @@ impl Command<'_> {
             }
             warn(&message);
         }
-        let level = self.registry.level(&subject).await?;
-        if !level.ends_with("TRANSITIVE") {
-            versions = Vec::from_iter(versions.pop());
-        }
-        let verdict = match self.verdict(&subject, &schema, &versions).await {
-            Err(invalid) if invalid.status() == Some(422) => {
-                json!({ "messages": [invalid.to_string()] })
-            }
-            result => result?,
-        };
-        let is_compatible = verdict["is_compatible"] == true;
-        let result = match (is_compatible, is_new) {
-            (true, true) => "would be the first version of",
-            (true, false) => "is compatible with",
-            (false, _) => "is not compatible with",
-        };
-        let reasons = Vec::from_iter(
-            verdict["messages"]
-                .as_array()
-                .into_iter()
-                .flatten()
-                .filter_map(Value::as_str),
+        let Verdict {
+            level,
+            is_compatible,
+            reasons,
+            ..
+        } = &verdict;
+        let mut text = format!(
+            "{} {} {subject} ({level}).",
+            arguments.file.display(),
+            verdict.predicate()
         );
-        let mut text = format!("{} {result} {subject} ({level}).", arguments.file.display());
         text.extend(reasons.iter().map(|it| format!("\n- {it}")));
         self.session.print_result(&text, &json!({ "subject": subject, "compatibility": level, "isCompatible": is_compatible, "reasons": reasons }));
-        Ok(is_compatible)
+        Ok(*is_compatible)
     }
 
     pub(super) async fn register(&self, arguments: &FileArguments) -> Done {
         let subject = arguments.subject();
         let response = self
             .registry
-            .register(&subject, &arguments.schema()?)
+            .register(&subject, &self.schema(arguments).await?)
             .await?;
         let version = response["version"]
             .as_i64()

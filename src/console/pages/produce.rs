@@ -20,6 +20,7 @@ use milena_wire::record::ConsumerRecord;
 use milena_wire::record::schema_id::Part;
 
 const WITH_SCHEMA: &str = "schema";
+const SCHEMA_FIELDS: [&str; 3] = ["subject", "version", "message"];
 const VALUE_FORMATS: [(&str, &str); 5] = [
     ("", "Text"),
     ("crlf", "Text with CRLF"),
@@ -38,6 +39,8 @@ struct Draft {
     value: Input,
     headers: Input,
     partition: String,
+    /// The values of [`SCHEMA_FIELDS`] for the key and the value.
+    schemas: [[String; 3]; 2],
 }
 
 impl Draft {
@@ -45,9 +48,7 @@ impl Draft {
     async fn blank(cx: &Context) -> Draft {
         let mut draft = Draft::default();
         for part in Part::BOTH {
-            if !cx.params.is_submitted()
-                && registry::has_subject(cx, &part.subject(cx.params.get("topic"))).await
-            {
+            if registry::has_subject(cx, &part.subject(cx.params.get("topic"))).await {
                 part.select(&mut draft.key, &mut draft.value).0 = WITH_SCHEMA;
             }
         }
@@ -56,21 +57,29 @@ impl Draft {
 
     /// Returns the record in the `source` parameter, unless the form has been submitted.
     async fn load(cx: &Context) -> Result<Draft> {
-        let source: Vec<_> = scan::parse_cursor(cx.params.get("source"))?;
-        let Some((partition, offset)) = source.first().filter(|_| !cx.params.is_submitted()) else {
+        if cx.params.is_submitted() {
+            return Ok(Draft::default());
+        }
+        let Some(record) = source(cx).await? else {
             return Ok(Draft::blank(cx).await);
         };
-        let (record, _) = record::fetch(cx, *partition, *offset).await?;
         record::check_convertible(&record)?;
-        let draft = Draft {
+        let mut draft = Draft {
             key: record.key.as_deref().map(key_text).unwrap_or_default(),
             value: record
                 .value
                 .as_deref()
                 .map_or(("null", String::new()), value_text),
             headers: headers_text(&record),
-            partition: partition.to_string(),
+            partition: record.partition.to_string(),
+            schemas: Default::default(),
         };
+        for part in Part::BOTH {
+            if let Some((json, schema)) = registry::editable(cx, &record, part).await {
+                *part.select(&mut draft.key, &mut draft.value) = (WITH_SCHEMA, json);
+                draft.schemas[part as usize] = schema;
+            }
+        }
         let texts =
             [&draft.key.1, &draft.value.1, &draft.headers.1].map(|it| it.replace('\n', "\r\n"));
         let encoded = texts
@@ -83,6 +92,23 @@ impl Draft {
         }
         Ok(draft)
     }
+}
+
+async fn source(cx: &Context) -> Result<Option<ConsumerRecord>> {
+    let source: Vec<_> = scan::parse_cursor(cx.params.get("source"))?;
+    let Some((partition, offset)) = source.first() else {
+        return Ok(None);
+    };
+    Ok(Some(record::fetch(cx, *partition, *offset).await?.0))
+}
+
+/// Returns the stored bytes of a decoded part that was not edited. Encoding it could give others.
+async fn unedited(cx: &Context, part: Part, json: &[u8]) -> Option<Vec<u8>> {
+    let record = source(cx).await.ok()??;
+    let (offered, schema) = registry::editable(cx, &record, part).await?;
+    let submitted = SCHEMA_FIELDS.map(|it| cx.params.get(&format!("{}-{it}", part.name())));
+    let stored = part.select(record.key, record.value)?;
+    (offered.as_bytes() == json && schema == submitted).then(|| stored.to_vec())
 }
 
 fn as_line(bytes: &[u8]) -> Option<&str> {
@@ -127,6 +153,7 @@ pub(crate) async fn form(cx: &Context) -> Result<Page> {
         value,
         headers,
         partition,
+        schemas,
     } = Draft::load(cx).await?;
     let with_schema = cx
         .state
@@ -143,12 +170,12 @@ pub(crate) async fn form(cx: &Context) -> Result<Page> {
             (field(cx, "key", "Key").initial(&key.1).hint("Empty text is a null key.").input("text"))
             (field(cx, "key-format", "Key format").initial(key.0).select([("", "Text"), ("hex", "Hex")].into_iter().chain(with_schema)))
         }
-        (schema_fields(cx, Part::Key))
+        (schema_fields(cx, Part::Key, &schemas[0]))
         div.row.uneven {
             (field(cx, "value", "Value").initial(&value.1).text_area(10))
             (field(cx, "format", "Value format").initial(value.0).select(VALUE_FORMATS.into_iter().chain(with_schema)))
         }
-        (schema_fields(cx, Part::Value))
+        (schema_fields(cx, Part::Value, &schemas[1]))
         div.row.uneven {
             (field(cx, "headers", "Headers").initial(&headers.1).hint("Optional. One name=value per line, or JSON as in the export.").text_area(3))
             (field(cx, "header-format", "Header format").initial(headers.0).select([("", "Lines"), ("json", "JSON")]))
@@ -167,13 +194,12 @@ pub(crate) async fn form(cx: &Context) -> Result<Page> {
 }
 
 /// The style sheet shows these fields only while the format before them needs a schema.
-fn schema_fields(cx: &Context, part: Part) -> Markup {
-    let [subject, version, message] =
-        ["subject", "version", "message"].map(|it| format!("{}-{it}", part.name()));
+fn schema_fields(cx: &Context, part: Part, initial: &[String; 3]) -> Markup {
+    let [subject, version, message] = SCHEMA_FIELDS.map(|it| format!("{}-{it}", part.name()));
     html! { @if cx.state.settings.has_registry { div.row.schema-fields {
-        (field(cx, &subject, "Subject").example(&part.subject(cx.params.get("topic"))).input("text"))
-        (field(cx, &version, "Version").example("Latest").input("number"))
-        (field(cx, &message, "Protobuf message").example("The first").input("text"))
+        (field(cx, &subject, "Subject").initial(&initial[0]).example(&part.subject(cx.params.get("topic"))).input("text"))
+        (field(cx, &version, "Version").initial(&initial[1]).example("Latest").input("number"))
+        (field(cx, &message, "Protobuf message").initial(&initial[2]).example("The first").input("text"))
     } } }
 }
 
@@ -193,8 +219,12 @@ pub(crate) async fn send(cx: &Context) -> Result<String> {
         if let Some(bytes) = bytes
             && cx.params.get(part.select("key-format", "format")) == WITH_SCHEMA
         {
-            *bytes = registry::encode(cx, &topic, part, bytes).await?;
-            headers.retain(|(name, _)| name != part.id_header());
+            if let Some(stored) = unedited(cx, part, bytes).await {
+                *bytes = stored;
+            } else {
+                *bytes = registry::encode(cx, &topic, part, bytes).await?;
+                headers.retain(|(name, _)| name != part.id_header());
+            }
         }
     }
     let [key, value] = parts;

@@ -16,7 +16,7 @@ use milena_wire::model::truncate_utf8;
 const SHOWN_BYTES_MAX: usize = 256 << 10;
 const LISTED_VERSIONS_MAX: usize = 1_000;
 
-fn version_url(path: &str, subject: &str, version: i32) -> String {
+pub(super) fn version_url(path: &str, subject: &str, version: i32) -> String {
     link(
         path,
         &[("subject", subject), ("version", &version.to_string())],
@@ -50,7 +50,10 @@ pub(crate) async fn list(cx: &Context) -> Result<Page> {
         @else if cx.params.has("q") { (widgets::no_match()) }
         @else { (widgets::empty("No schemas", &html! { "Serializers register their schemas. To add one yourself, run " code { "milena schemas register FILE --subject TOPIC-value" } "." })) }
     } };
-    Ok(Page::new("Schemas", body).subtitle(settings(cx, "").await?))
+    let actions = html! { a.button href=(link("/schema/register", &[])) { "New schema" } };
+    Ok(Page::new("Schemas", body)
+        .subtitle(settings(cx, "").await?)
+        .actions(actions))
 }
 
 async fn settings(cx: &Context, subject: &str) -> Result<Markup> {
@@ -129,10 +132,14 @@ impl Selected {
             (self.schema.kind().name()) " · version " (self.number) " · id " (self.schema.id.unwrap_or_default())
             " · " (settings(cx, &self.subject).await?)
         };
-        Ok(Page::new(&self.subject, body).subtitle(subtitle).tabs(
-            tabs.map(|(label, path)| (label, version_url(path, &self.subject, self.number)))
-                .into(),
-        ))
+        let actions = html! { a.button href=(link("/schema/register", &[("subject", &self.subject)])) { "New version" } };
+        Ok(Page::new(&self.subject, body)
+            .subtitle(subtitle)
+            .actions(actions)
+            .tabs(
+                tabs.map(|(label, path)| (label, version_url(path, &self.subject, self.number)))
+                    .into(),
+            ))
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::cmp::Ordering;
 
+use super::instant::Instant;
 use crate::error::{PageError, Result};
 use crate::text_search::TextSearch;
 use milena_client::record_json;
@@ -82,8 +83,13 @@ impl Condition {
         let numeric = |operand: &Decimal| {
             Some(Decimal::parse(str::from_utf8(actual).ok()?)?.compare(operand))
         };
+        let temporal = |operand: &str| {
+            let operand = Instant::parse(operand)?;
+            Instant::parse(str::from_utf8(actual).ok()?)?.compare(&operand)
+        };
         let equals = |operand: &str| {
             actual == operand.as_bytes()
+                || temporal(operand) == Some(Ordering::Equal)
                 || (is_literal
                     && Decimal::parse(operand).and_then(|it| numeric(&it)) == Some(Ordering::Equal))
         };
@@ -94,7 +100,11 @@ impl Condition {
             Condition::Differs(operand) => !equals(operand),
             Condition::Ordered(accepts, operand) => match Decimal::parse(operand) {
                 Some(number) => numeric(&number).is_some_and(accepts),
-                None => accepts(actual.cmp(operand.as_bytes())),
+                // The unit of a number is unknown.
+                None if is_literal && Instant::parse(operand).is_some() => false,
+                None => {
+                    accepts(temporal(operand).unwrap_or_else(|| actual.cmp(operand.as_bytes())))
+                }
             },
         }
     }

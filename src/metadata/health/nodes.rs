@@ -23,6 +23,15 @@ const LAG_MAX: u64 = 1_000;
 /// Returns the problems of all brokers, disks and voters.
 pub(super) fn problems(facts: &Facts<'_>) -> Vec<Problem> {
     let mut problems = Vec::new();
+    if facts.brokers.values().any(|it| it.is_importing_schemas) {
+        problems.push(Problem::new(
+            Severity::Warning,
+            Kind::SchemaRegistry,
+            "the schema registry is in the mode IMPORT, so serializers cannot register new schemas"
+                .to_owned(),
+            "finish `milena schemas copy`, or run `milena schemas config --mode READWRITE`",
+        ));
+    }
     for broker in facts.image.brokers.values() {
         let status = facts.brokers.get(&broker.id);
         problems

@@ -97,6 +97,8 @@ pub struct BrokerStatus {
     pub silent_followers: Vec<BrokerId>,
     /// The state of its schema registry, if that is enabled. An error has the reason for an outage.
     pub registry: Option<Result<(), String>>,
+    /// Whether the whole schema registry is in the mode IMPORT.
+    pub is_importing_schemas: bool,
     /// Its version and commit.
     pub version: Option<String>,
     /// The partitions that it leads, but whose log is not open or has failed, by topic. The list is

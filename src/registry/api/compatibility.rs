@@ -7,7 +7,8 @@ use super::request::Selector;
 use super::settings::Config;
 use super::{Action, Plan, Planner};
 use crate::error::{ApiError, Code, Result};
-use crate::format::{Check, Direction, Incompatibility, Validation};
+use crate::format::{Check, Direction, Incompatibility};
+use crate::protobuf::Imports;
 use crate::schema::{Definition, Parsed};
 use crate::state::Version;
 
@@ -42,6 +43,7 @@ impl<'a> Planner<'a> {
             _ => &[Direction::Backward, Direction::Forward],
         };
         let mut messages = Vec::new();
+        let mut imports = Imports::default();
         for version in versions {
             let number = version.number;
             let explain = |error: ApiError| {
@@ -56,11 +58,8 @@ impl<'a> Planner<'a> {
                 ))
             };
             let old = self
-                .parse(
-                    &version.subject,
-                    &version.schema.definition,
-                    Validation::Stored,
-                )
+                .registry
+                .parse_version(version, &mut imports, &self.budget)
                 .map_err(explain)?;
             for &direction in directions {
                 let found = new
@@ -116,7 +115,7 @@ impl<'a> Planner<'a> {
                 vec![version.map_err(|error| Code::VersionNotFound.because(error.message))?]
             }
         };
-        let new = self.parse(subject, &definition, Validation::New)?;
+        let new = self.parse_new(subject, &definition, &config)?;
         let messages = self.incompatibilities(&new, &versions, &config)?;
         let mut response = json!({ "is_compatible": messages.is_empty() });
         if self.request.flag("verbose") {

@@ -63,7 +63,8 @@ impl<'a> Planner<'a> {
         })
     }
 
-    pub(super) fn show(&self, version: &Version, view: View) -> Result<Plan> {
+    /// Returns a version, with its text in the form that the parameter `format` selects.
+    pub(super) fn formatted(&self, version: &Version) -> Result<SchemaFields> {
         let mut fields = fields(version);
         if let Some(format) = self.request.text("format") {
             if format == "resolved" {
@@ -78,6 +79,11 @@ impl<'a> Planner<'a> {
             )?;
             fields.schema = parsed.formatted(&format)?.or(fields.schema);
         }
+        Ok(fields)
+    }
+
+    pub(super) fn show(&self, version: &Version, view: View) -> Result<Plan> {
+        let fields = self.formatted(version)?;
         Ok(match view {
             View::Text => Plan {
                 response: fields.schema.unwrap_or_default(),

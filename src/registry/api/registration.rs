@@ -7,11 +7,13 @@ use std::sync::{Arc, OnceLock};
 
 use serde_json::json;
 
-use super::request::View;
+use super::request::Route;
 use super::settings::{Config, Mode};
-use super::{Action, Plan, Planner, contracts};
+use super::{Action, Plan, Planner};
+use crate::contracts::{self, Contract};
 use crate::error::{Code, Result};
 use crate::format::{Budget, SCHEMA_BYTES_MAX, SchemaError, Validation};
+use crate::protobuf::Imports;
 use crate::records::{Key, SchemaFields};
 use crate::schema::{Definition, Digest, Parsed, SchemaType, Stored};
 use crate::state::{Version, missing_reference};
@@ -59,7 +61,7 @@ impl<'a> Planner<'a> {
         })
     }
 
-    pub(super) fn parse(
+    fn parse(
         &self,
         subject: &str,
         definition: &Definition,
@@ -73,8 +75,42 @@ impl<'a> Planner<'a> {
         )
     }
 
-    /// Finds the newest version of a subject that is equivalent to a definition. One without metadata
-    /// or rules matches any, because registering it would inherit them.
+    pub(super) fn parse_new(
+        &self,
+        subject: &str,
+        definition: &Definition,
+        config: &Config,
+    ) -> Result<Parsed> {
+        let parsed = self.parse(subject, definition, Validation::New)?;
+        if let Parsed::Avro(schema) = &parsed
+            && config.validates_defaults
+        {
+            schema.validate_defaults(&self.budget)?;
+        }
+        Ok(parsed)
+    }
+
+    /// Returns the versions with the format and the contract of a definition, the newest first.
+    fn candidates(
+        &self,
+        subject: &str,
+        wanted: &Definition,
+        with_deleted: bool,
+    ) -> Result<Vec<&'a Version>> {
+        let contract = Contract::of(wanted);
+        let mut candidates = Vec::new();
+        for version in self.registry.versions(subject, with_deleted).rev() {
+            let stored = &version.schema.definition;
+            if wanted.contract_bytes() > 0 {
+                self.budget.spend(stored.contract_bytes() / 4)?;
+            }
+            candidates
+                .extend((stored.kind == wanted.kind && contract.finds(stored)).then_some(version));
+        }
+        Ok(candidates)
+    }
+
+    /// Finds the newest version of a subject that is equivalent to a definition.
     fn find(
         &self,
         subject: &str,
@@ -82,16 +118,8 @@ impl<'a> Planner<'a> {
         config: &Config,
         with_deleted: bool,
     ) -> Result<Option<&'a Version>> {
-        let mut candidates = self
-            .registry
-            .versions(subject, with_deleted)
-            .rev()
-            .filter(|it| {
-                let stored = &it.schema.definition;
-                stored.kind == wanted.kind
-                    && (wanted.metadata.is_none() || wanted.metadata == stored.metadata)
-                    && (wanted.rule_set.is_none() || wanted.rule_set == stored.rule_set)
-            });
+        let candidates = self.candidates(subject, wanted, with_deleted)?;
+        let mut candidates = candidates.iter().copied();
         let with_text = |text: &str| {
             candidates.clone().find(|it| {
                 *it.schema.definition.text == *text
@@ -121,12 +149,18 @@ impl<'a> Planner<'a> {
                 }
             })
         };
+        // A serializer derives its Protobuf schema from generated code, so it never has the spelling
+        // of a registered file. Only a lookup settles for that: clients count the messages of the two
+        // spellings differently.
+        let ignores_spelling =
+            wanted.kind == SchemaType::Protobuf && self.request.route == Route::Lookup;
         // Another registry may have reordered the keys of the text that the same client sent to it.
         let is_reordered = |version: &&Version| {
             let stored = &version.schema.definition;
-            stored.references == wanted.references
+            BTreeSet::from_iter(&stored.references) == references
                 && version.schema.forms().is_some_and(|it| {
-                    it.normalized == forms.normalized && it.may_be_reordered(stored)
+                    it.normalized == forms.normalized
+                        && (ignores_spelling || it.may_be_reordered(stored))
                 })
         };
         let equivalent = candidates.clone().find(is_equivalent);
@@ -137,15 +171,14 @@ impl<'a> Planner<'a> {
     /// stays usable.
     fn compute_forms(&self, versions: impl Iterator<Item = &'a Version>) -> Result<()> {
         let mut steps = 0;
+        let mut imports = Imports::default();
         for version in versions.filter(|it| it.schema.forms.get().is_none()) {
             if steps > SLICE_STEPS {
                 return Err(Code::Unfinished.because("The registry is still parsing the versions of the subject. Repeat the request."));
             }
             let definition = &version.schema.definition;
             let budget = Budget::default();
-            let parsed =
-                self.registry
-                    .parse(version.context(), definition, Validation::Stored, &budget);
+            let parsed = self.registry.parse_version(version, &mut imports, &budget);
             version
                 .schema
                 .forms
@@ -161,10 +194,17 @@ impl<'a> Planner<'a> {
         self.latest(subject, with_deleted)?;
         let definition = self.submission(subject)?.definition;
         let found = self.find(subject, &definition, &self.config(subject)?, with_deleted)?;
-        self.show(
-            found.ok_or_else(|| Code::SchemaNotFound.because("Schema not found."))?,
-            View::Version,
-        )
+        let found = found.ok_or_else(|| Code::SchemaNotFound.because("Schema not found."))?;
+        self.confirm(found, &definition)
+    }
+
+    /// Responds with a version. A client that has sent a descriptor caches the response as one.
+    fn confirm(&self, version: &Version, given: &Definition) -> Result<Plan> {
+        let mut fields = self.formatted(version)?;
+        if given.is_descriptor() && self.request.text("format").is_none() {
+            fields.schema = Some(given.text.to_string());
+        }
+        Ok(Plan::reply(fields))
     }
 
     pub(super) fn register(&self, subject: &str) -> Result<Plan> {
@@ -186,7 +226,7 @@ impl<'a> Planner<'a> {
                     .because(format!("The schema already has the id {}.", found.id)));
             }
             if submission.version.is_none_or(|it| it == found.number) {
-                return self.show(found, View::Version);
+                return self.confirm(found, &submission.definition);
             }
         }
         self.check_writable(subject)?;
@@ -200,14 +240,17 @@ impl<'a> Planner<'a> {
             return Err(Code::InvalidSchema
                 .because(format!("The next version of the subject is {number}.")));
         }
-        let (id, schema) = self.admit(subject, submission.definition, &config)?;
-        self.store(Version {
-            subject: subject.into(),
-            number,
-            id,
-            is_deleted: false,
-            schema,
-        })
+        let (id, schema) = self.admit(subject, submission.definition.clone(), &config)?;
+        self.store(
+            Version {
+                subject: subject.into(),
+                number,
+                id,
+                is_deleted: false,
+                schema,
+            },
+            &submission.definition,
+        )
     }
 
     /// Completes a definition with the metadata and the rules of the latest version.
@@ -245,7 +288,7 @@ impl<'a> Planner<'a> {
             }
         }
         self.inherit(subject, &mut given);
-        let parsed = self.parse(subject, &given, Validation::New)?;
+        let parsed = self.parse_new(subject, &given, config)?;
         self.require_compatible(subject, &parsed, &given, config)?;
         let mut printed = Definition {
             text: parsed.print(config.normalizes)?.into(),
@@ -266,16 +309,17 @@ impl<'a> Planner<'a> {
         Ok((id, stored(printed, None)))
     }
 
-    /// Stores the text as it is, because its GUID must not change. Ids belong to the whole context, so
-    /// choosing one needs the right to configure that.
+    /// Stores the text as it is, even if it cannot be parsed: another registry has accepted it, and its
+    /// GUID must not change. Ids belong to the whole context, so choosing one needs the right to
+    /// configure that.
     fn import(&self, subject: &str, id: i32, submission: Submission) -> Result<Plan> {
         let context = subject::context(subject);
         self.authorize(Action::AlterConfigs, context)?;
-        let mut definition = submission.definition;
-        let parsed = self.parse(subject, &definition, Validation::Stored)?;
-        let is_descriptor =
-            definition.kind == SchemaType::Protobuf && !definition.text.contains([';', '{']);
-        if is_descriptor {
+        let given = &submission.definition;
+        let mut definition = given.clone();
+        if given.is_descriptor()
+            && let Ok(parsed) = self.parse(subject, given, Validation::Stored)
+        {
             definition.text = parsed.print(false)?.into();
         }
         let mut holders = self
@@ -284,7 +328,9 @@ impl<'a> Planner<'a> {
             .filter(|it| it.context() == context)
             .peekable();
         let schema = match holders.peek() {
-            Some(holder) if holder.schema.definition == definition => Arc::clone(&holder.schema),
+            Some(holder) if holder.schema.definition.is_same(&definition) => {
+                Arc::clone(&holder.schema)
+            }
             Some(_) => {
                 return Err(
                     Code::NotPermitted.because(format!("The id {id} belongs to another schema."))
@@ -310,14 +356,17 @@ impl<'a> Planner<'a> {
         match self.registry.version(subject, number) {
             Some(other) if other.id != id => Err(Code::NotPermitted
                 .because(format!("Version {number} already has the id {}.", other.id))),
-            Some(same) if !same.is_deleted => self.show(same, View::Version),
-            _ => self.store(Version {
-                subject: subject.into(),
-                number,
-                id,
-                is_deleted: false,
-                schema,
-            }),
+            Some(same) if !same.is_deleted => self.confirm(same, given),
+            _ => self.store(
+                Version {
+                    subject: subject.into(),
+                    number,
+                    id,
+                    is_deleted: false,
+                    schema,
+                },
+                given,
+            ),
         }
     }
 
@@ -327,8 +376,8 @@ impl<'a> Planner<'a> {
             .ok_or_else(|| Code::NotPermitted.because("The subject has no more versions."))
     }
 
-    fn store(&self, version: Version) -> Result<Plan> {
-        let mut plan = self.show(&version, View::Version)?;
+    fn store(&self, version: Version, given: &Definition) -> Result<Plan> {
+        let mut plan = self.confirm(&version, given)?;
         let context = version.context();
         if !context.is_empty() && !self.registry.last_ids.contains_key(context) {
             let value = json!({ "tenant": "default", "context": subject::context_name(context) });

@@ -7,6 +7,7 @@ use serde_json::{Map, Value};
 
 use super::request::{Route, Setting};
 use super::{Action, Plan, Planner};
+use crate::contracts::is_unset;
 use crate::error::{Code, Result};
 use crate::records::Key;
 use crate::subject;
@@ -45,6 +46,7 @@ pub(super) struct Config {
     pub(super) level: &'static str,
     pub(super) normalizes: bool,
     pub(super) is_lenient: bool,
+    pub(super) validates_defaults: bool,
     /// The metadata property within whose values versions must be compatible.
     pub(super) group: Option<String>,
     unsupported: Option<&'static str>,
@@ -61,10 +63,9 @@ impl Config {
 }
 
 fn unsupported(values: &Values) -> Option<&'static str> {
-    let is_set = |value: &Value| !value.is_null() && *value != false;
     UNSUPPORTED
         .into_iter()
-        .find(|name| values.get(*name).is_some_and(is_set))
+        .find(|name| values.get(*name).is_some_and(|it| !is_unset(it)))
 }
 
 fn one_of(
@@ -126,6 +127,7 @@ impl Planner<'_> {
             normalizes: self.request.flag("normalize")
                 || values.get("normalize") == Some(&true.into()),
             is_lenient: text("compatibilityPolicy") == Some("LENIENT"),
+            validates_defaults: values.get("validateNewSchemas") == Some(&true.into()),
             group: text("compatibilityGroup").map(str::to_owned),
             unsupported: unsupported(&values),
         })
@@ -257,11 +259,15 @@ impl Planner<'_> {
     }
 }
 
-/// Validates the body of `PUT /config`. Unknown fields are ignored, unless there are no others.
-fn config_changes(body: Values) -> Result<Values> {
+/// Validates the body of `PUT /config`. An unknown field passes only if it is unset.
+fn config_changes(mut body: Values) -> Result<Values> {
     let invalid = |message: String| Err(Code::InvalidConfig.because(message));
-    if let Some(name) = unsupported(&body) {
-        return invalid(format!("Milena does not support {name}."));
+    // Some clients send the fields of a response back.
+    body.remove("subject");
+    if let Some(level) = body.remove(LEVEL).filter(|it| !is_unset(it))
+        && body.get("compatibility").is_none_or(is_unset)
+    {
+        body.insert("compatibility".to_owned(), level);
     }
     let mut changes = Values::new();
     for (name, value) in body {
@@ -270,16 +276,18 @@ fn config_changes(body: Values) -> Result<Values> {
             (_, Value::Null) => continue,
             ("compatibility", _) => choose(&LEVELS)?.into(),
             ("compatibilityPolicy", _) => choose(&["STRICT", "LENIENT"])?.into(),
-            ("normalize" | "validateFields" | "validateRules", Value::Bool(_)) => value,
+            ("normalize" | "validateNewSchemas", Value::Bool(_))
+            | ("validateFields" | "validateRules", Value::Bool(false)) => value,
             ("alias" | "compatibilityGroup", Value::String(text))
                 if subject::validate(text).is_ok() =>
             {
                 value
             }
-            ("normalize" | "alias" | "compatibilityGroup", _) => {
+            ("normalize" | "validateNewSchemas" | "alias" | "compatibilityGroup", _) => {
                 return invalid(format!("The {name} is invalid."));
             }
-            _ => continue,
+            _ if is_unset(&value) => continue,
+            _ => return invalid(format!("Milena does not support {name:.100}.")),
         };
         changes.insert(name, value);
     }

@@ -1,5 +1,6 @@
 //! Tests the API against a log in memory. After each change, the compacted log must give the same state.
 
+mod clients;
 mod reported_bugs;
 
 use std::collections::BTreeMap;
@@ -22,7 +23,7 @@ pub(crate) struct Fixture {
 }
 
 impl Fixture {
-    fn append(&mut self, key: &str, value: Option<&str>) -> serde_json::Result<()> {
+    pub(crate) fn append(&mut self, key: &str, value: Option<&str>) -> serde_json::Result<()> {
         let offset = self.log.len() as i64;
         self.log.push((key.to_owned(), value.map(str::to_owned)));
         self.registry

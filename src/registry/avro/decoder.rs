@@ -1,9 +1,10 @@
 //! Converts Avro's binary encoding to JSON.
 //!
 //! The result is Avro's JSON encoding, except that a union of one type and null has no wrapper, and
-//! that `logical` values are readable. Invariant: `encoder` turns it into the same value again.
+//! that `logical` values are readable. Invariant: `encoder` turns it into the same value again, or
+//! rejects it.
 
-use super::logical::{Decimal, Time};
+use super::logical::{self, Time};
 use super::model::{Body, Definition, Model, Primitive, Properties, Type, needs_branch_name};
 use crate::json::Quoted;
 use crate::payload::{Output, Result, deeper, mismatch, read_zigzag, truncated, utf8};
@@ -117,9 +118,13 @@ impl<'a> Decoder<'a> {
             Body::Enum { symbols, .. } => self
                 .choice(symbols.all(), "symbol")
                 .and_then(|it| self.out.write(Quoted(it))),
-            Body::Fixed { size } => self
-                .take((*size).into())
-                .and_then(|it| self.bytes(it, &definition.properties)),
+            Body::Fixed { size } => {
+                let bytes = self.take((*size).into())?;
+                match logical::is_uuid(&definition.properties).then(|| logical::print_uuid(bytes)) {
+                    Some(Some(uuid)) => self.out.write(Quoted(&uuid)),
+                    _ => self.bytes(bytes, &definition.properties),
+                }
+            }
         }
     }
 
@@ -154,7 +159,7 @@ impl<'a> Decoder<'a> {
     }
 
     fn bytes(&mut self, bytes: &[u8], properties: &Properties) -> Result<()> {
-        if let Some(decimal) = Decimal::of(properties) {
+        if let Some(decimal) = logical::decimal(properties) {
             let invalid = || mismatch(format_args!("{} bytes are not a decimal", bytes.len()));
             return self.out.write(decimal.print(bytes).ok_or_else(invalid)?);
         }

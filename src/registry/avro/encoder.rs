@@ -1,17 +1,21 @@
 //! Converts JSON to Avro's binary encoding. It accepts the output of `decoder`, and unions with or
 //! without the name of their branch.
 //!
-//! Invariant: no field is dropped, and only floating-point numbers are rounded.
+//! Invariants: no field is dropped, and only floating-point numbers are rounded. A value that is
+//! outside the range of its logical type is rejected, because deserializers would fail on it.
 
 use std::collections::BTreeMap;
 
-use super::logical::{Decimal, Time};
+use super::logical::{self, Time};
 use super::model::{
     Body, Field, Members, Model, Primitive, Properties, Type, list, needs_branch_name,
 };
+use crate::decimal::Decimal;
 use crate::format::Budget;
 use crate::json::Json;
 use crate::payload::{BYTES_MAX, PayloadError, Result, TOO_LARGE, deeper, mismatch, write_zigzag};
+
+const UUID: &str = "a UUID such as \"00000000-0000-0000-0000-000000000000\"";
 
 pub(super) fn encode(model: &Model, text: &str, budget: &Budget, out: &mut Vec<u8>) -> Result<()> {
     // Keys are often plain strings, which need no quotes.
@@ -56,8 +60,12 @@ impl Encoder<'_> {
 
     fn unexpected(&self, schema: &Type, json: &Json) -> PayloadError {
         let expected = match schema {
-            Type::Primitive(primitive, properties) => Time::of(*primitive, properties)
-                .map(|it| format!("an integer, or text such as \"{}\"", it.example())),
+            Type::Primitive(Primitive::String, properties) if logical::is_uuid(properties) => {
+                Some(UUID.to_owned())
+            }
+            Type::Primitive(primitive, properties) => {
+                Time::of(*primitive, properties).map(Time::expectation)
+            }
             _ => None,
         };
         let expected = expected.unwrap_or_else(|| self.model.describe(schema));
@@ -215,18 +223,24 @@ impl Encoder<'_> {
         match (primitive, json) {
             (Primitive::Null, Json::Null) => {}
             (Primitive::Boolean, Json::Bool(value)) => self.out.push((*value).into()),
-            (Primitive::String, Json::String(text)) => self.delimited(text.as_bytes()),
+            (Primitive::String, Json::String(text)) => {
+                if logical::is_uuid(properties) {
+                    logical::parse_uuid(text)?;
+                }
+                self.delimited(text.as_bytes());
+            }
             (Primitive::Int | Primitive::Long, Json::Number(text) | Json::String(text)) => {
+                let time = Time::of(primitive, properties);
                 let number = if is_number {
                     text.parse().ok()
                 } else {
-                    Time::of(primitive, properties)?.parse(text)
+                    time?.parse(text)
                 };
-                write_zigzag(
-                    number
-                        .filter(|it| primitive == Primitive::Long || i32::try_from(*it).is_ok())?,
-                    self.out,
-                );
+                let is_valid = |number: &i64| {
+                    (primitive == Primitive::Long || i32::try_from(*number).is_ok())
+                        && time.is_none_or(|it| self.is_default || it.print(*number).is_some())
+                };
+                write_zigzag(number.filter(is_valid)?, self.out);
             }
             (_, Json::String(text))
                 if !self.is_default && !["NaN", "Infinity", "-Infinity"].contains(&&**text) =>
@@ -255,11 +269,15 @@ impl Encoder<'_> {
     }
 
     fn bytes(&self, json: &Json, properties: &Properties, size: Option<usize>) -> Result<Vec<u8>> {
-        let decimal = Decimal::of(properties).filter(|_| !self.is_default);
+        let decimal = logical::decimal(properties).filter(|_| !self.is_default);
+        let is_uuid = size == Some(16) && logical::is_uuid(properties);
         let bytes = match (decimal, json) {
             (Some(decimal), Json::Number(text) | Json::String(text)) => {
                 self.budget.spend(decimal.precision.pow(2) / 100)?;
                 decimal.parse(text, size)
+            }
+            (None, Json::String(text)) if is_uuid && text.len() == 36 => {
+                logical::parse_uuid(text).map(Vec::from)
             }
             (None, Json::String(text)) => text.chars().map(|it| u8::try_from(it).ok()).collect(),
             _ => None,
@@ -271,6 +289,7 @@ impl Encoder<'_> {
                     (Some(Decimal { precision, scale }), _) => format!(
                         "a decimal of at most {precision} digits, {scale} of them after the point"
                     ),
+                    _ if is_uuid => UUID.to_owned(),
                     (None, Some(size)) => format!(r"a string of {size} characters up to \u00FF"),
                     (None, None) => r"a string of characters up to \u00FF".to_owned(),
                 };

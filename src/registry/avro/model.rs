@@ -4,7 +4,7 @@
 //! follows [`Type::Named`] can meet cycles and long chains, and must limit its own depth.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ pub(super) struct Model {
     pub referenced_count: usize,
 }
 
-#[derive(Debug)]
+#[derive(Debug, PartialEq)]
 pub(super) enum Type {
     Primitive(Primitive, Properties),
     Array(Box<Type>, Properties),
@@ -143,6 +143,29 @@ pub(super) struct Definition {
     pub body: Body,
 }
 
+impl Definition {
+    /// Whether two definitions of a name differ at most in their documentation and aliases.
+    pub(super) fn is_alike(&self, other: &Definition) -> bool {
+        let is_same_field = |(own, other): (&Field, &Field)| {
+            (&own.name, &own.schema, &own.default, own.order)
+                == (&other.name, &other.schema, &other.default, other.order)
+                && BTreeSet::from_iter(&own.properties) == BTreeSet::from_iter(&other.properties)
+        };
+        BTreeSet::from_iter(&self.properties) == BTreeSet::from_iter(&other.properties)
+            && match (&self.body, &other.body) {
+                (Body::Record { fields: own, .. }, Body::Record { fields: other, .. }) => {
+                    own.all().len() == other.all().len()
+                        && own.all().iter().zip(other.all()).all(is_same_field)
+                }
+                (Body::Enum { symbols: own, .. }, Body::Enum { symbols: other, .. }) => {
+                    own.all() == other.all()
+                }
+                (Body::Fixed { size: own }, Body::Fixed { size: other }) => own == other,
+                _ => false,
+            }
+    }
+}
+
 #[derive(Debug)]
 pub(super) enum Body {
     Record {
@@ -174,7 +197,7 @@ pub(super) struct Field {
     pub name: Box<str>,
     pub schema: Type,
     pub doc: Option<Box<str>>,
-    /// In a stored schema, this may not match the type. A default that omits fields of a record
+    /// This may not match the type. A default that omits fields of a record
     /// stands for their defaults, and that expansion may be infinite.
     pub default: Option<JsonText>,
     /// `None` is ascending.

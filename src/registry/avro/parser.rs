@@ -1,7 +1,8 @@
 //! Builds the model of an Avro schema from its text and the texts of its references.
 //!
-//! A name must be defined before it is used. The parser never follows a name, so the depth limit
-//! of JSON bounds its recursion.
+//! As in Java's Avro 1.12, a name can be used before its definition in the same text, and can be
+//! defined again in the same way. The parser never follows a name, so the depth limit of JSON bounds
+//! its recursion.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -18,6 +19,7 @@ use crate::json::Json;
 /// This limit bounds the cost of comparing two names.
 const NAME_BYTES_MAX: usize = 1_024;
 const ALIASES_MAX: usize = 1_000;
+const UNDEFINED_MAX: usize = 5_000;
 const REFERENCED_BYTES_MAX: usize = 4 * SCHEMA_BYTES_MAX;
 
 /// Java drops these attributes from the types to which they do not apply.
@@ -51,6 +53,8 @@ pub(super) fn parse(
     let mut parser = Parser {
         definitions: Vec::new(),
         ids: BTreeMap::new(),
+        undefined: BTreeMap::new(),
+        open: Vec::new(),
         path: Vec::new(),
         validation: Validation::Stored,
         budget,
@@ -83,6 +87,10 @@ pub(super) fn parse(
 struct Parser<'a> {
     definitions: Vec<Definition>,
     ids: BTreeMap<Name, DefinitionId>,
+    /// The names that have only been used so far, with the place of their first use.
+    undefined: BTreeMap<DefinitionId, Box<str>>,
+    /// The enclosing definitions.
+    open: Vec<DefinitionId>,
     /// The names of the outermost type and of the enclosing fields, for error messages.
     path: Vec<Box<str>>,
     validation: Validation,
@@ -95,7 +103,15 @@ impl Parser<'_> {
             return Err(SchemaError::TooComplex("it has more than 1 MB"));
         }
         self.budget.spend(1 + text.len() / 2)?;
-        self.schema(&java_json::parse(text)?, &Arc::default())
+        let root = self.schema(&java_json::parse(text)?, &Arc::default())?;
+        let Some((id, place)) = self.undefined.pop_first() else {
+            return Ok(root);
+        };
+        self.path.extend(Some(place).filter(|it| !it.is_empty()));
+        Err(self.invalid(format_args!(
+            "unknown type '{}'; define it, or add a reference to it",
+            abbreviate(&self.definitions[id].name.to_string())
+        )))
     }
 
     fn schema(&mut self, json: &Json, namespace: &Arc<str>) -> Result<Type> {
@@ -123,21 +139,39 @@ impl Parser<'_> {
 
     /// Finds a primitive or a named type. As in Java, a bare string falls back to the null
     /// namespace, and the `type` of an object does not.
-    fn resolve(&self, text: &str, json: &Json, namespace: &Arc<str>) -> Result<Type> {
+    fn resolve(&mut self, text: &str, json: &Json, namespace: &Arc<str>) -> Result<Type> {
         if let Some(primitive) = Primitive::from_keyword(text) {
             return Ok(Type::Primitive(primitive, type_properties(json)));
         }
         let name = Name::new(text, namespace);
-        self.ids
-            .get(&name)
-            .or_else(|| self.ids.get(&Name::new(json.as_str()?, &Arc::default())))
-            .map(|id| Type::Named(*id))
-            .ok_or_else(|| {
-                self.invalid(format_args!(
-                    "unknown type '{}'; define it before its first use, or add a reference to it",
-                    abbreviate(&name.to_string())
-                ))
-            })
+        let unqualified = || self.ids.get(&Name::new(json.as_str()?, &Arc::default()));
+        if let Some(id) = self.ids.get(&name).or_else(unqualified) {
+            return Ok(Type::Named(*id));
+        }
+        if self.undefined.len() == UNDEFINED_MAX {
+            return Err(SchemaError::TooComplex(
+                "more than 5,000 names are used before their definitions",
+            ));
+        }
+        self.budget
+            .spend(self.path.iter().map(|it| it.len()).sum::<usize>() / 16)?;
+        let id = self.declare(name);
+        let place = abbreviate(&self.path.join(".")).into();
+        self.undefined.insert(id, place);
+        Ok(Type::Named(id))
+    }
+
+    /// Reserves the place of a definition.
+    fn declare(&mut self, name: Name) -> DefinitionId {
+        self.ids.insert(name.clone(), self.definitions.len());
+        self.definitions.push(Definition {
+            name,
+            aliases: Box::default(),
+            doc: None,
+            properties: Box::default(),
+            body: Body::Fixed { size: 0 },
+        });
+        self.definitions.len() - 1
     }
 
     fn union(&mut self, elements: &[Json], namespace: &Arc<str>) -> Result<Type> {
@@ -167,34 +201,40 @@ impl Parser<'_> {
         if name.namespace.is_empty() && Primitive::from_keyword(&name.simple).is_some() {
             return Err(self.invalid(format_args!("'{name}' is the name of a primitive type")));
         }
-        let id = self.definitions.len();
-        if self.ids.insert(name.clone(), id).is_some() {
-            return Err(self.invalid(format_args!(
-                "type '{name}' is already defined; refer to it by its name"
-            )));
-        }
+        let known = self.ids.get(&name).copied();
+        let id = known.unwrap_or_else(|| self.declare(name.clone()));
+        let is_first = known.is_none() || self.undefined.remove(&id).is_some();
+        let is_nested_in_itself = self.open.contains(&id);
         let depth = self.path.len();
         if depth == 0 {
             self.path.push(name.simple.clone());
         }
+        self.open.push(id);
         let namespace = name.namespace.clone();
-        self.definitions.push(Definition {
+        let definition = Definition {
             name,
             aliases: self.aliases(json, |alias| self.name(alias, &namespace))?,
             doc: optional_string(json, "doc"),
             properties: type_properties(json),
-            // The body is parsed afterwards, because it can refer to this definition.
-            body: Body::Fixed { size: 0 },
-        });
-        self.definitions[id].body = match keyword {
-            "enum" => self.enumeration(json)?,
-            "fixed" => self.fixed(json)?,
-            _ => Body::Record {
-                fields: self.fields(json, &namespace)?,
-                is_error: keyword == "error",
+            body: match keyword {
+                "enum" => self.enumeration(json)?,
+                "fixed" => self.fixed(json)?,
+                _ => Body::Record {
+                    fields: self.fields(json, &namespace)?,
+                    is_error: keyword == "error",
+                },
             },
         };
+        self.open.pop();
         self.path.truncate(depth);
+        if is_first {
+            self.definitions[id] = definition;
+        } else if is_nested_in_itself || !definition.is_alike(&self.definitions[id]) {
+            return Err(self.invalid(format_args!(
+                "type '{}' is already defined differently; refer to it by its name",
+                definition.name
+            )));
+        }
         Ok(id)
     }
 

@@ -22,12 +22,17 @@ fn parse_with(
             text,
         })
         .collect();
-    AvroSchema::parse(
+    let budget = Budget::new(1_000_000);
+    let schema = AvroSchema::parse(
         &text.replace('\'', "\""),
         &dependencies,
         validation,
-        &Budget::new(1_000_000),
-    )
+        &budget,
+    )?;
+    if validation == Validation::New {
+        schema.validate_defaults(&budget)?;
+    }
+    Ok(schema)
 }
 
 fn parse(text: &str) -> AvroSchema {
@@ -178,7 +183,7 @@ fn errors_name_the_place_and_the_cause() {
             .to_string()
     });
     expect![[r#"
-        R.f: unknown type 'a.Missing'; define it before its first use, or add a reference to it
+        R.f: unknown type 'a.Missing'; define it, or add a reference to it
         R.f: the union contains 'int' twice
         R.f: a union cannot contain a union
         R.f: 'items' is missing in {"type":"array"}
@@ -188,7 +193,7 @@ fn errors_name_the_place_and_the_cause() {
         R: field 'f' occurs twice
         R.f: the default null does not match the type int
         invalid JSON: a comment has no closing */
-        R.f: type 'a.R' is already defined; refer to it by its name"#]]
+        R.f: type 'a.R' is already defined differently; refer to it by its name"#]]
     .assert_eq(&messages.join("\n"));
 }
 
@@ -235,4 +240,29 @@ fn printed_texts_of_mutated_schemas_are_fixed_points() {
         }
     }
     assert!(valid > 200, "only {valid} mutations were valid");
+}
+
+#[test]
+fn a_name_can_precede_its_definition() {
+    let later = holder("B", "['null','A']");
+    let union = format!("[{},{later}]", holder("A", "'B'"));
+    assert_eq!(canonical(&union), format!("[{},'B']", holder("A", &later)));
+}
+
+#[test]
+fn two_references_can_define_a_type_in_the_same_way() {
+    let money = |kind: &str| holder("Money", kind);
+    let paid = holder("Paid", &money("'long'"));
+    let parse = |kind| {
+        let refunded = holder("Refunded", &money(kind));
+        parse_with("['Paid','Refunded']", &[&paid, &refunded], Validation::New)
+    };
+    let resolved = parse("'long','doc':'In cents'")
+        .unwrap()
+        .formatted("resolved");
+    let expected = format!("[{paid},{}]", holder("Refunded", "'Money'"));
+    assert_eq!(resolved.unwrap().unwrap().replace('"', "'"), expected);
+    for different in ["'int'", "'long','default':0"] {
+        parse(different).unwrap_err();
+    }
 }

@@ -7,9 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Map, Value, json};
 
+use super::rehearsal::Rehearsal;
 use super::{Client, Error, Result, Schema, Transport, optional, path};
 use crate::error::Code;
-use crate::subject;
+use crate::format::Budget;
+use crate::protobuf::Imports;
+use crate::{Registry, subject};
 
 /// This schema holds the source's highest id for a moment, so that the target never issues it.
 const PLACEHOLDER: &str = r#"{"type":"record","name":"MilenaCopyPlaceholder","fields":[]}"#;
@@ -34,7 +37,7 @@ pub struct Copied {
     pub versions: usize,
     /// The versions that the target did not have yet.
     pub added: usize,
-    /// What the target rejected. The copy has completed only if this is empty.
+    /// What the target rejected, or in a dry run would reject. The copy has completed only if this is empty.
     pub failures: Vec<String>,
 }
 
@@ -78,6 +81,23 @@ impl Contents {
         ordered
     }
 
+    /// Describes the versions that Milena can serve only as text, with the reasons.
+    pub fn unparsable(&self) -> Vec<String> {
+        let mut registry = Registry::default();
+        for ((subject, number), schema) in &self.versions {
+            registry.insert_version(subject, *number, schema.id.unwrap_or(0), schema.clone());
+        }
+        let mut imports = Imports::default();
+        let reasons = self.versions.keys().filter_map(|name| {
+            let version = registry.version(&name.0, name.1)?;
+            let error = registry
+                .parse_version(version, &mut imports, &Budget::default())
+                .err()?;
+            Some(format!("{}: {error}", describe(name)))
+        });
+        reasons.collect()
+    }
+
     /// Whether a subject has a schema other than the placeholder.
     fn uses(&self, subject: &str) -> bool {
         self.versions
@@ -103,7 +123,10 @@ impl Contents {
                     other.id.unwrap_or_default()
                 ),
                 (_, Some(&(holder, other)))
-                    if other.clone().into_definition() != schema.clone().into_definition() =>
+                    if !other
+                        .clone()
+                        .into_definition()
+                        .is_same(&schema.clone().into_definition()) =>
                 {
                     format!(
                         "the target uses that for another schema, {}",
@@ -203,20 +226,26 @@ impl<T: Transport> Client<T> {
     pub async fn import(&self, source: &Contents, is_dry_run: bool) -> Result<Copied> {
         let own = self.contents().await?;
         source.check_conflicts(&own)?;
+        if !is_dry_run {
+            return self.write(source, &own).await;
+        }
+        let rehearsal = Client(Rehearsal::default());
+        let mut copied = rehearsal.write(source, &Contents::default()).await?;
+        let known = source
+            .versions
+            .keys()
+            .filter(|it| own.versions.contains_key(it));
+        copied.added = copied.added.saturating_sub(known.count());
+        Ok(copied)
+    }
+
+    async fn write(&self, source: &Contents, own: &Contents) -> Result<Copied> {
         let subjects = BTreeSet::from_iter(source.versions.keys().map(|(subject, _)| subject));
         let mut copied = Copied {
             subjects: subjects.len(),
             versions: source.versions.len(),
             ..Copied::default()
         };
-        if is_dry_run {
-            copied.added = source
-                .versions
-                .keys()
-                .filter(|it| !own.versions.contains_key(it))
-                .count();
-            return Ok(copied);
-        }
         let importing = json!({ "mode": "IMPORT" });
         self.set_mode("", &importing).await?;
         let mut modes = own.modes.clone();
@@ -234,8 +263,8 @@ impl<T: Transport> Client<T> {
         {
             optional(self.call::<Value>(&path("DELETE /mode/", scope)).await)?;
         }
-        self.import_versions(source, &own, &mut copied).await?;
-        self.reserve_ids(source, &own).await?;
+        self.import_versions(source, own, &mut copied).await?;
+        self.reserve_ids(source, own).await?;
         for (scope, config) in &source.configs {
             let item = format!(
                 "the configuration of {}",

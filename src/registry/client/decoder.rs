@@ -10,7 +10,7 @@ use std::sync::Arc;
 use serde_json::Value;
 
 use super::schemas::Resolved;
-use super::{Client, Result, Schema, SchemaType, Transport, optional, path};
+use super::{Client, Result, Schema, SchemaType, Transport, optional, path, windows};
 use crate::codec::Codec;
 use crate::schema::Digest;
 use crate::subject;
@@ -72,6 +72,14 @@ pub struct Decoded {
     pub kind: Option<SchemaType>,
     /// One line of JSON, or the reason why there is none.
     pub json: std::result::Result<String, String>,
+}
+
+/// A decoded key or value, with the arguments of [`Client::encoder`] for it.
+pub struct Editable {
+    pub json: String,
+    pub subject: String,
+    pub version: i32,
+    pub message: Option<String>,
 }
 
 /// The part and the topic select the context of an id.
@@ -157,10 +165,11 @@ impl<T: Transport> Decoder<T> {
             Some(Ok(found)) => found,
         };
         let bytes = codec.bytes();
-        let json = codec.decode(
-            header.and(Some(rest)),
-            if header.is_some() { data } else { rest },
-        );
+        let (header, payload) = header.map_or((None, rest), |_| (Some(rest), data));
+        let json = codec.decode(header, payload).or_else(|error| {
+            let windowed = (part == Part::Key).then(|| windows::decode(&codec, header, payload));
+            windowed.flatten().ok_or(error)
+        });
         if codec.bytes() > bytes {
             self.codecs.evict(2);
         }
@@ -175,6 +184,31 @@ impl<T: Transport> Decoder<T> {
             kind: Some(kind),
             json,
         }))
+    }
+
+    /// Returns `None` unless the part is decoded, and its JSON can be encoded again.
+    pub async fn editable(&self, record: &ConsumerRecord, part: Part) -> Option<Editable> {
+        let decoded = self.decode(record, part).await.ok()??;
+        let json = decoded.json.ok()?;
+        let hint = part.subject(&record.topic);
+        let (subject, version) = self.client.locate(decoded.id, &hint).await.ok()??;
+        let key = (decoded.id, part, Arc::clone(&record.topic));
+        let (_, codec) = self.codec(key, false).await.ok()??.ok()?;
+        let header = record.header(part.id_header()).map(|it| &**it);
+        let data = part.select(&record.key, &record.value).as_deref()?;
+        let rest = SchemaId::split(header, data)?.1;
+        let (header, payload) = header.map_or((None, rest), |_| (Some(rest), data));
+        let message = codec.message_of(header, payload);
+        let encoder = self
+            .client
+            .encoder(&subject, Some(version), message.as_deref());
+        encoder.await.ok()?.encode(json.as_bytes()).ok()?;
+        Some(Editable {
+            json,
+            subject,
+            version,
+            message,
+        })
     }
 
     /// Returns `None` if the id turns out to be part of a number.

@@ -43,6 +43,11 @@ impl<T: Transport> Client<T> {
 }
 
 impl Encoder {
+    /// Returns why some deserializers would misread its records, if they would.
+    pub fn warning(&self) -> Option<String> {
+        self.codec.ambiguity(self.message.as_deref())
+    }
+
     /// Returns the schema's id, followed by the data.
     pub fn encode(&self, json: &[u8]) -> std::result::Result<Vec<u8>, PayloadError> {
         let mut bytes = SchemaId::prefix(self.id);

@@ -68,8 +68,7 @@ impl Schema {
     pub fn changes_since(&self, old: &Schema) -> String {
         let [old, new] = [old, self].map(|schema| {
             let references = schema.references.iter().flatten();
-            let lines = references
-                .map(|it| format!("reference: {}={}:{}\n", it.name, it.subject, it.version));
+            let lines = references.map(|it| format!("reference: {it}\n"));
             schema.text() + &String::from_iter(lines) + &schema.contract()
         });
         TextDiff::configure()

@@ -190,3 +190,65 @@ fn a_difference_has_one_line_for_each_field() {
         ]
     );
 }
+
+#[test]
+fn a_dry_run_reports_what_the_copy_would_reject() {
+    let source = source();
+    let broken = json!({"schema": "{", "id": 9});
+    now(source.send("PUT /mode?force=true", json!({"mode": "IMPORT"}))).unwrap();
+    now(source.send("POST /subjects/broken/versions", broken)).unwrap();
+    now(source.delete("broken", None, false)).unwrap();
+    let target = Client(Memory::default());
+    let contents = now(source.contents()).unwrap();
+    assert!(
+        contents
+            .unparsable()
+            .concat()
+            .starts_with("version 1 of broken: ")
+    );
+    for is_dry_run in [true, false] {
+        assert_eq!(
+            now(target.import(&contents, is_dry_run)).unwrap().failures,
+            [""; 0]
+        );
+    }
+    assert_eq!(
+        now(target.version("broken", Some(1)))
+            .unwrap()
+            .schema
+            .unwrap(),
+        "{"
+    );
+    let config = r#"{"compatibilityLevel":"FULL","validateFields":true}"#;
+    let key = r#"{"keytype":"CONFIG","subject":"b"}"#;
+    source
+        .0
+        .fixture
+        .borrow_mut()
+        .append(key, Some(config))
+        .unwrap();
+    let rehearsed = now(target.import(&now(source.contents()).unwrap(), true)).unwrap();
+    assert_eq!((rehearsed.added, rehearsed.failures.len()), (0, 1));
+}
+
+#[test]
+fn a_windowed_key_has_its_times() {
+    let schema = crate::parser_checks::definition(SchemaType::Avro, r#""string""#);
+    let codec = crate::codec::Codec::new(&schema, &[]).unwrap();
+    let [start, end] = [1_000_i64, 2_000].map(i64::to_be_bytes);
+    let decode = |parts: &[&[u8]]| windows::decode(&codec, None, &parts.concat());
+    let window = r#""windowStart":"1970-01-01T00:00:01.000Z""#;
+    assert_eq!(
+        decode(&[b"\x02a", &start]).unwrap(),
+        format!(r#"{{"key":"a",{window}}}"#)
+    );
+    assert_eq!(
+        decode(&[b"\x02a", &start, &[0, 0, 0, 7]]).unwrap(),
+        format!(r#"{{"key":"a",{window},"sequence":7}}"#)
+    );
+    assert_eq!(
+        decode(&[b"\x02a", &end, &start]).unwrap(),
+        format!(r#"{{"key":"a","windowEnd":"1970-01-01T00:00:02.000Z",{window}}}"#)
+    );
+    assert_eq!(decode(&[b"\x02a", b"leftover"]), None);
+}

@@ -1,5 +1,7 @@
 //! Tests the conversions. The client suite `registry` compares them with real serializers.
 
+mod applications;
+
 use proptest::prelude::*;
 use prost_reflect::prost::encoding::bytes::encode as encode_field;
 

@@ -1,11 +1,12 @@
 //! Matches text against `pattern` and `patternProperties`, in Java's dialect as Confluent's registry
-//! does. A pattern is compiled only when a check needs it.
+//! does, or else in that of ECMA-262 as the standard says. A pattern is compiled only when a check needs it.
 //!
 //! Invariant: the budget is charged for the worst case before compiling or matching.
 
 use std::collections::BTreeMap;
 
-use milena_patterns::java_regex::{PatternError, translate};
+use milena_patterns::ecma_regex;
+use milena_patterns::java_regex::{self, PatternError};
 use regex::{Regex, RegexBuilder};
 
 use crate::format::{Budget, SchemaError};
@@ -17,7 +18,14 @@ const PROGRAM_BYTES: [usize; 3] = [8 << 10, 64 << 10, 512 << 10];
 const OVERHEAD_BYTES: usize = 24 << 10;
 const CACHE_BYTES_MAX: usize = 12 << 20;
 
-/// Returns why Java would reject a pattern, as far as that is known without compiling it.
+fn translate(pattern: &str) -> Result<String, PatternError> {
+    match java_regex::translate(pattern) {
+        Err(PatternError::Syntax(_)) => ecma_regex::translate(pattern),
+        result => result,
+    }
+}
+
+/// Returns why both dialects reject a pattern, as far as that is known without compiling it.
 pub(super) fn syntax_error(pattern: &str) -> Option<&'static str> {
     match (pattern.len() <= PATTERN_BYTES_MAX).then(|| translate(pattern))? {
         Err(PatternError::Syntax(cause)) => Some(cause),

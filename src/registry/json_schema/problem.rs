@@ -10,7 +10,8 @@ use super::numbers::is_multiple;
 use super::solver::Pair;
 
 const LISTED_MAX: usize = 5;
-const LENIENT: &str = "set the subject's compatibilityPolicy to LENIENT";
+const LENIENT: &str =
+    "set the subject's compatibilityPolicy to LENIENT (milena schemas config --policy)";
 
 /// An error type of Confluent's registry. It describes the change from the writer to the reader.
 type Kind = &'static str;

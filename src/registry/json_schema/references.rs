@@ -69,6 +69,7 @@ impl<'a> Resolver<'a> {
     pub(super) fn new(
         root: &'a Json,
         dependencies: &'a [(String, Json)],
+        default_draft: Draft,
         validation: Validation,
         budget: &'a Budget,
     ) -> Result<Self, SchemaError> {
@@ -83,7 +84,7 @@ impl<'a> Resolver<'a> {
             validation,
             budget,
         };
-        let root = resolver.add_resource(root, "", Draft::V7, None)?;
+        let root = resolver.add_resource(root, "", default_draft, None)?;
         resolver.index(root)?;
         for (name, json) in dependencies {
             let name = split_fragment(name).0;

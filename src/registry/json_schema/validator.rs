@@ -6,7 +6,7 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::keywords::{as_list, is_schema, members};
+use super::keywords::{Draft, as_list, is_schema, members};
 use super::numbers::{self, Comparable};
 use super::parse_document;
 use super::patterns::PatternCache;
@@ -25,6 +25,8 @@ pub(crate) struct Validator {
     root: Json,
     dependencies: Vec<(String, Json)>,
     patterns: RefCell<PatternCache>,
+    /// The draft that the author probably meant, if the schema names none.
+    default_draft: Draft,
 }
 
 impl Validator {
@@ -37,6 +39,11 @@ impl Validator {
             root: parse_document(text, budget)?,
             dependencies: super::parse_dependencies(dependencies, budget)?,
             patterns: RefCell::default(),
+            default_draft: if text.contains(r#""prefixItems""#) {
+                Draft::V2020
+            } else {
+                Draft::V7
+            },
         })
     }
 
@@ -45,7 +52,27 @@ impl Validator {
     }
 
     pub(crate) fn check(&self, value: &Json, budget: &Budget) -> Result<()> {
-        let resolver = Resolver::new(&self.root, &self.dependencies, Validation::Stored, budget)?;
+        self.check_as(self.default_draft, value, budget)
+    }
+
+    /// Checks a record that is about to be written. If the schema names no draft, Java assumes
+    /// draft 7 and Python the newest one, so the record must satisfy both.
+    pub(crate) fn check_new(&self, value: &Json, budget: &Budget) -> Result<()> {
+        self.check(value, budget)?;
+        if self.default_draft == Draft::V2020 || Draft::of(&self.root).is_some() {
+            return Ok(());
+        }
+        self.check_as(Draft::V2020, value, budget)
+    }
+
+    fn check_as(&self, draft: Draft, value: &Json, budget: &Budget) -> Result<()> {
+        let resolver = Resolver::new(
+            &self.root,
+            &self.dependencies,
+            draft,
+            Validation::Stored,
+            budget,
+        )?;
         let root = resolver.root();
         let patterns = &mut self.patterns.borrow_mut();
         Walk {

@@ -107,6 +107,10 @@ const META: &str = "import 'google/protobuf/descriptor.proto';
     extend google.protobuf.EnumValueOptions { Meta enum_value_meta = 1088; }";
 
 pub(super) fn file(path: &str) -> Option<FileDescriptorProto> {
+    // The features of languages affect only generated code.
+    if path.starts_with("google/protobuf/") && path.ends_with("_features.proto") {
+        return Some(FileDescriptorProto::default());
+    }
     if path.starts_with("google/protobuf/") {
         return Some(
             DescriptorPool::global()

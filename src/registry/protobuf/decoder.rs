@@ -1,7 +1,7 @@
 //! Converts a Protobuf message to JSON.
 //!
-//! The result is Protobuf's JSON mapping with the declared field names, 64-bit integers as numbers,
-//! and the fields that have their implicit default. The library's decoder is used only for times and
+//! The result is Protobuf's JSON mapping with the declared field names, 64-bit integers and
+//! Confluent's decimals as numbers, and the fields that have their implicit default. The library's decoder is used only for times and
 //! field masks: its tree can take 200 times the input, and nested `Any` escapes its depth limit.
 
 use std::collections::BTreeMap;
@@ -13,7 +13,9 @@ use prost_reflect::prost::encoding::{DecodeContext, WireType, decode_key, key_le
 use prost_reflect::prost_types::Any;
 use prost_reflect::{Cardinality, DynamicMessage, FieldDescriptor, Kind, MessageDescriptor};
 
+use super::editions;
 use super::wire::Payload;
+use crate::decimal::{DIGITS_MAX, Decimal};
 use crate::format::Budget;
 use crate::json::Quoted;
 use crate::payload::{
@@ -33,12 +35,37 @@ const WRAPPERS: &str = "Struct Value ListValue BoolValue BytesValue StringValue 
 /// The occurrences of each field, by its number.
 type Fields<'a> = BTreeMap<u32, Vec<Payload<'a>>>;
 
-pub(super) fn decode(message: &MessageDescriptor, bytes: &[u8], out: &mut Output) -> Result<()> {
-    Decoder {
+/// Returns whether the schema declares all fields of the record.
+pub(super) fn decode(message: &MessageDescriptor, bytes: &[u8], out: &mut Output) -> Result<bool> {
+    let mut decoder = Decoder {
         out,
         budget: Budget::new(STEPS_MAX),
+        has_unknown_fields: false,
+    };
+    decoder.message(message, bytes, 0)?;
+    Ok(!decoder.has_unknown_fields)
+}
+
+pub(super) fn is_decimal(message: &MessageDescriptor) -> bool {
+    message.full_name() == "confluent.type.Decimal"
+}
+
+/// Returns `None` if Confluent's decimal is malformed or too long.
+fn decimal_text(fields: &Fields<'_>) -> Option<String> {
+    let last = |number| fields.get(&number).and_then(|it| it.last());
+    let (bytes, scale) = match (last(1), last(3).unwrap_or(&Payload::Varint(0))) {
+        (None | Some(Payload::Delimited([])), Payload::Varint(scale)) => (&[0][..], *scale as i32),
+        (Some(Payload::Delimited(bytes)), Payload::Varint(scale)) => (*bytes, *scale as i32),
+        _ => return None,
+    };
+    match usize::try_from(scale) {
+        Ok(places) => Decimal::new(DIGITS_MAX, places)?.print(bytes),
+        Err(_) => Some(format!(
+            "{}e{}",
+            Decimal::new(DIGITS_MAX, 0)?.print(bytes)?,
+            scale.unsigned_abs()
+        )),
     }
-    .message(message, bytes, 0)
 }
 
 fn is_among(names: &str, message: &MessageDescriptor) -> bool {
@@ -59,6 +86,7 @@ fn wrong_type() -> PayloadError {
 struct Decoder<'a> {
     out: &'a mut Output,
     budget: Budget,
+    has_unknown_fields: bool,
 }
 
 impl Decoder<'_> {
@@ -103,6 +131,12 @@ impl Decoder<'_> {
             // A value without a text, such as a time after the year 9999, shows its fields.
             if let Ok(text) = serde_json::to_value(value) {
                 return self.out.write(text);
+            }
+        }
+        if is_decimal(message) {
+            self.budget.spend(bytes.len().min(DIGITS_MAX).pow(2) / 20)?;
+            if let Some(number) = decimal_text(&self.split(message, bytes)?) {
+                return self.out.write(number);
             }
         }
         self.out.write('{')?;
@@ -158,6 +192,7 @@ impl Decoder<'_> {
         }
         // The writer may have had a newer schema than the id says.
         if !fields.is_empty() {
+            self.has_unknown_fields = true;
             self.out.member("@unknownFields")?;
             self.out
                 .write(serde_json::Value::from_iter(fields.into_keys()))?;
@@ -174,7 +209,7 @@ impl Decoder<'_> {
         if values.is_empty() && field.cardinality() == Cardinality::Required {
             return Err(mismatch("the required field is missing"));
         }
-        if values.is_empty() && field.supports_presence() {
+        if values.is_empty() && editions::has_presence(field) {
             return Ok(());
         }
         self.out.member(field.name())?;

@@ -7,8 +7,10 @@ use prost_reflect::prost::Message;
 use prost_reflect::prost_types::field_descriptor_proto::Type;
 use prost_reflect::prost_types::{FieldDescriptorProto, FileDescriptorProto};
 
+use super::editions::{self, EDITION_FIELD, EDITIONS};
 use super::limits::Memory;
 use super::option_codec::{OptionCodec, Order};
+use super::wire::Payload;
 use super::{names, options, printer, wire};
 use crate::format::SchemaError;
 
@@ -34,9 +36,16 @@ pub(super) fn to_text(bytes: &[u8], pool: &DescriptorPool) -> Result<String, Sch
     if file == FileDescriptorProto::default() {
         return Err(wire::malformed());
     }
-    if !matches!(file.syntax(), "" | "proto2" | "proto3") {
+    for field in wire::fields(&rewritten) {
+        if let (EDITION_FIELD, Payload::Varint(number)) = field?
+            && let Some((edition, _)) = EDITIONS.iter().find(|it| it.1 == number)
+        {
+            file.syntax = Some((*edition).to_owned());
+        }
+    }
+    if !matches!(file.syntax(), "" | "proto2" | "proto3") && editions::of(&file).is_none() {
         return Err(SchemaError::Invalid(format!(
-            "the syntax '{:.50}' is not supported; use proto2 or proto3",
+            "the syntax '{:.50}' is not supported; use proto2, proto3, or the edition 2023 or 2024",
             file.syntax()
         )));
     }
@@ -64,18 +73,20 @@ pub(super) fn serialize(
                 _ => value,
             });
     });
+    let edition = editions::of(&file);
+    file.syntax = edition.map(|_| "editions".to_owned()).or(file.syntax);
+    let mut bytes = file.encode_to_vec();
+    if let Some((_, number)) = edition {
+        Payload::Varint(number).write(EDITION_FIELD, &mut bytes);
+    }
     let codec = OptionCodec::new(pool);
-    wire::rewrite(
-        &file.encode_to_vec(),
-        &mut Memory::unlimited(),
-        &mut |site| {
-            let (mut binary, source) = site.split()?;
-            for option in &source {
-                codec.encode(site, option, &mut binary)?;
-            }
-            Ok(binary)
-        },
-    )
+    wire::rewrite(&bytes, &mut Memory::unlimited(), &mut |site| {
+        let (mut binary, source) = site.split()?;
+        for option in &source {
+            codec.encode(site, option, &mut binary)?;
+        }
+        Ok(binary)
+    })
 }
 
 /// Removes a JSON name that equals the derived one, which only some clients send.

@@ -18,10 +18,24 @@ const IMPORT_DEPTH_MAX: usize = 100;
 /// The work of linking a built-in file.
 const BUILTIN_STEPS: usize = 2_000;
 
+/// The work of copying a linked message.
+const COPY_STEPS: usize = 50;
+
+/// The linked imports of the last schema that was loaded. The versions of a subject mostly have the
+/// same ones.
+#[derive(Default)]
+pub(crate) struct Imports<'a> {
+    paths: Vec<String>,
+    dependencies: Vec<Dependency<'a>>,
+    exports: HashMap<String, BTreeSet<String>>,
+    pool: DescriptorPool,
+}
+
 /// Returns the source of a schema and its linked file.
-pub(super) fn load(
+pub(super) fn load<'a>(
     text: &str,
-    dependencies: &[Dependency<'_>],
+    dependencies: &[Dependency<'a>],
+    imports: Option<&mut Imports<'a>>,
     validation: Validation,
     budget: &Budget,
 ) -> Result<(FileDescriptorProto, FileDescriptor), SchemaError> {
@@ -42,6 +56,24 @@ pub(super) fn load(
     };
     let mut source = parse(text, budget)?;
     let linkable = validation::linkable(&source, validation, &mut linker.memory, budget)?;
+    if let Some(last) = imports {
+        if last.paths == source.dependency && last.dependencies == dependencies {
+            linker.exports.clone_from(&last.exports);
+            linker.pool = last.pool.clone();
+        } else {
+            source
+                .dependency
+                .iter()
+                .try_for_each(|it| linker.import(it))?;
+            *last = Imports {
+                paths: source.dependency.clone(),
+                dependencies: dependencies.to_vec(),
+                exports: linker.exports.clone(),
+                pool: linker.pool.clone(),
+            };
+        }
+        budget.spend(COPY_STEPS * linker.pool.all_messages().len())?;
+    }
     linker.link(ROOT, linkable, &source)?;
     // A descriptor's custom options can be decoded only after their declarations are linked.
     if linker.pool.all_extensions().len() > 0

@@ -1,119 +1,12 @@
 //! Decodes and encodes records, whose id is followed by the indexes of their message in the file.
 
-use prost_reflect::prost::Message as _;
-use prost_reflect::{DynamicMessage, Kind, MessageDescriptor};
-use serde_json::{Number, Value};
+use prost_reflect::MessageDescriptor;
 
-use super::{ProtobufSchema, decoder};
-use crate::json::{Json, elements};
-use crate::payload::{Output, PayloadError, Result, mismatch, read_zigzag, write_zigzag};
+use super::{ProtobufSchema, decoder, encoder, indexes};
+use crate::payload::{Output, Result, mismatch};
 
-/// The library takes up to 800 bytes for each.
-const ELEMENTS_MAX: usize = 30_000;
 /// The memory of a declaration in the pool, besides its names.
 const DECLARATION_BYTES: usize = 1_000;
-const ANY: &str = "google.protobuf.Any";
-
-/// Parses a number as the nearest value of its type. Parsing a float as a double would round it
-/// twice, and put the largest one out of range.
-fn exact_number(digits: &str, kind: Option<&Kind>) -> Option<Number> {
-    let kind = match kind {
-        Some(Kind::Message(it)) if it.parent_file().name() == "google/protobuf/wrappers.proto" => {
-            member_kind(it, "value")
-        }
-        other => other.cloned(),
-    };
-    match kind {
-        Some(Kind::Float) => Number::from_f64(digits.parse::<f32>().ok()?.into()),
-        // The library would round a double, or clamp one that is just out of range.
-        Some(
-            Kind::Int32
-            | Kind::Sint32
-            | Kind::Sfixed32
-            | Kind::Uint32
-            | Kind::Fixed32
-            | Kind::Int64
-            | Kind::Sint64
-            | Kind::Sfixed64
-            | Kind::Uint64
-            | Kind::Fixed64,
-        ) => Number::from_i128(exact_integer(digits)?),
-        _ => digits
-            .parse()
-            .ok()
-            .and_then(Number::from_i128)
-            .or_else(|| Number::from_f64(digits.parse().ok()?)),
-    }
-}
-
-/// Parses a JSON number, which may have a decimal point and an exponent, if it is an integer.
-fn exact_integer(number: &str) -> Option<i128> {
-    let (mantissa, exponent) = number.split_once(['e', 'E']).unwrap_or((number, "0"));
-    let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
-    let digits = format!("{whole}{fraction}");
-    let significant = digits.trim_end_matches('0');
-    if matches!(significant, "" | "-") {
-        return Some(0);
-    }
-    let shift = i64::try_from(whole.len()).ok()? - i64::try_from(significant.len()).ok()?;
-    let zeros = u32::try_from(exponent.parse::<i64>().ok()?.checked_add(shift)?).ok()?;
-    let significant: i128 = significant.parse().ok()?;
-    significant.checked_mul(10_i128.checked_pow(zeros)?)
-}
-
-/// Returns the message that describes the members of an object. An `Any` names it in `@type`.
-fn object_type(members: &[(String, Json)], kind: Option<&Kind>) -> Option<MessageDescriptor> {
-    let message = kind?.as_message()?;
-    if message.full_name() != ANY {
-        return Some(message.clone());
-    }
-    let (_, url) = members.iter().find(|(name, _)| name == "@type")?;
-    message
-        .parent_pool()
-        .get_message_by_name(url.as_str()?.rsplit('/').next()?)
-}
-
-fn member_kind(message: &MessageDescriptor, name: &str) -> Option<Kind> {
-    // An `Any` that holds another one has it as its member `value`.
-    if message.full_name() == ANY {
-        return Some(Kind::Message(message.clone()));
-    }
-    let field = if message.is_map_entry() {
-        message.get_field(2)
-    } else {
-        message
-            .get_field_by_json_name(name)
-            .or_else(|| message.get_field_by_name(name))
-    };
-    let extension = || Some(message.get_extension_by_json_name(name)?.kind());
-    field.map(|it| it.kind()).or_else(extension)
-}
-
-/// Converts each number to the nearest value of its type, which `serde_json`'s parser can miss.
-fn exact_value(json: Json, kind: Option<&Kind>) -> Result<Value> {
-    Ok(match json {
-        Json::Null => Value::Null,
-        Json::Bool(value) => value.into(),
-        Json::String(text) => text.into(),
-        Json::Number(digits) => exact_number(&digits, kind)
-            .ok_or_else(|| mismatch(format_args!("{digits} is not a value of its field's type")))?
-            .into(),
-        Json::Array(elements) => elements
-            .into_iter()
-            .map(|it| exact_value(it, kind))
-            .collect::<Result<_>>()?,
-        Json::Object(members) => {
-            let message = object_type(&members, kind);
-            members
-                .into_iter()
-                .map(|(name, member)| {
-                    let kind = message.as_ref().and_then(|it| member_kind(it, &name));
-                    Ok((name, exact_value(member, kind.as_ref())?))
-                })
-                .collect::<Result<_>>()?
-        }
-    })
-}
 
 impl ProtobufSchema {
     /// Frees the source, which records do not need, and returns an estimate of the memory that stays.
@@ -135,34 +28,6 @@ impl ProtobufSchema {
             )
             .chain(pool.all_extensions().map(|it| bytes(it.full_name(), 0)))
             .sum()
-    }
-
-    fn message_at(&self, indexes: &mut &[u8]) -> Result<MessageDescriptor> {
-        let missing = || mismatch("the schema has no message at the record's indexes");
-        let count = read_zigzag(indexes)?;
-        let mut next = || usize::try_from(read_zigzag(indexes)?).map_err(|_| missing());
-        let first = match count {
-            ..0 => return Err(missing()),
-            0 => 0,
-            _ => next()?,
-        };
-        let outermost = self.linked.messages().nth(first).ok_or_else(missing)?;
-        (1..count).try_fold(outermost, |parent, _| {
-            let index = next()?;
-            // A map entry is never a record's type, so such a writer has not counted them.
-            let counted = parent
-                .child_messages()
-                .nth(index)
-                .filter(|it| !it.is_map_entry());
-            counted
-                .or_else(|| {
-                    parent
-                        .child_messages()
-                        .filter(|it| !it.is_map_entry())
-                        .nth(index)
-                })
-                .ok_or_else(missing)
-        })
     }
 
     fn message_named(&self, name: Option<&str>) -> Result<MessageDescriptor> {
@@ -191,40 +56,65 @@ impl ProtobufSchema {
             })
     }
 
-    pub(crate) fn decode<'a>(
+    /// Returns the messages that clients mean by these indexes, first the one that the text implies.
+    fn messages_at(&self, indexes: &[usize]) -> Vec<MessageDescriptor> {
+        let countings = [self.declares_map_entries, !self.declares_map_entries];
+        let found = countings.map(|it| indexes::resolve(&self.linked, indexes, it));
+        let mut messages = Vec::from_iter(found.into_iter().flatten());
+        messages.dedup();
+        messages
+    }
+
+    /// Returns the record's message.
+    pub(crate) fn decode(
         &self,
-        mut header: Option<&'a [u8]>,
-        mut payload: &'a [u8],
+        header: Option<&[u8]>,
+        payload: &[u8],
         out: &mut Output,
-    ) -> Result<()> {
-        let message = self.message_at(header.as_mut().unwrap_or(&mut payload))?;
-        decoder::decode(&message, payload, out)
+    ) -> Result<MessageDescriptor> {
+        let mut rest = header.unwrap_or(payload);
+        let mut messages =
+            indexes::read(&mut rest).map_or_else(Vec::new, |it| self.messages_at(&it));
+        let data = if header.is_some() { payload } else { rest };
+        if messages.is_empty() {
+            // KafkaJS writes no indexes.
+            let first = self.message_named(None)?;
+            return match decoder::decode(&first, payload, out) {
+                Ok(true) if header.is_none() => Ok(first),
+                _ => Err(mismatch(
+                    "the schema has no message at the record's indexes",
+                )),
+            };
+        }
+        let fits = |it: &MessageDescriptor| {
+            decoder::decode(it, data, &mut Output::for_payload(data)) == Ok(true)
+        };
+        if messages.len() > 1 && messages.iter().any(fits) {
+            messages.retain(fits);
+        }
+        decoder::decode(&messages[0], data, out)?;
+        if messages.len() > 1 {
+            let names = messages.iter().map(MessageDescriptor::full_name);
+            out.extend_object("@ambiguousType", serde_json::Value::from_iter(names))?;
+        }
+        Ok(messages.swap_remove(0))
     }
 
     pub(crate) fn encode(&self, json: &str, name: Option<&str>, out: &mut Vec<u8>) -> Result<()> {
-        if elements(json.as_bytes()) > ELEMENTS_MAX {
-            return Err(PayloadError::Limit(
-                "its JSON has more than 30,000 elements",
-            ));
-        }
         let message = self.message_named(name)?;
-        let exact = exact_value(Json::parse(json)?, Some(&Kind::Message(message.clone())))?;
-        let bytes = DynamicMessage::deserialize(message.clone(), exact)
-            .map(|value| value.encode_to_vec())
-            .map_err(|error| mismatch(format_args!("message {}: {error}", message.full_name())))?;
-        // The library does not check required fields.
-        decoder::decode(&message, &bytes, &mut Output::for_payload(&bytes))?;
-        // A path has a field number of `descriptor.proto` before each index.
-        let path = if matches!(message.path(), [_, 0]) {
-            &[]
-        } else {
-            message.path()
-        };
-        write_zigzag(path.len() as i64 / 2, out);
-        for index in path.iter().skip(1).step_by(2) {
-            write_zigzag((*index).into(), out);
-        }
+        let bytes = encoder::encode(&message, json)?;
+        indexes::write(&indexes::of(&message, self.declares_map_entries), out);
         out.extend(bytes);
         Ok(())
+    }
+
+    pub(crate) fn ambiguity(&self, name: Option<&str>) -> Option<String> {
+        let message = self.message_named(name).ok()?;
+        (indexes::of(&message, true) != indexes::of(&message, false)).then(|| {
+            format!(
+                "{} is nested after a map field, so some deserializers take it for another message; declare it before the map field, or outside its parent",
+                message.full_name()
+            )
+        })
     }
 }

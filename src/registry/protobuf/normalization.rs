@@ -48,7 +48,11 @@ fn qualify_messages(messages: &mut [DescriptorProto], linked: &[DescriptorProto]
 fn qualify_fields(fields: &mut [FieldDescriptorProto], linked: &[FieldDescriptorProto]) {
     for (field, linked) in fields.iter_mut().zip(linked) {
         debug_assert_eq!(field.name, linked.name);
-        field.r#type = linked.r#type;
+        // An edition's source has no groups, unlike its linked copy.
+        field.r#type = match linked.r#type() {
+            Type::Group if field.r#type() != Type::Group => Some(Type::Message.into()),
+            _ => linked.r#type,
+        };
         field.type_name.clone_from(&linked.type_name);
         field.extendee.clone_from(&linked.extendee);
     }

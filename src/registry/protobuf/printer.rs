@@ -12,6 +12,8 @@ use prost_reflect::prost_types::{
     ServiceDescriptorProto, UninterpretedOption,
 };
 
+use super::editions;
+use super::names::is_identifier;
 use super::options::{self, Value, default_literal, indent, quote};
 use crate::format::SchemaError;
 
@@ -29,14 +31,26 @@ macro_rules! options_of {
     };
 }
 
+pub(super) use options_of;
+
+#[derive(Clone, Copy, PartialEq)]
+enum Syntax {
+    Proto2,
+    Proto3,
+    Edition,
+}
+
 pub(super) fn print(file: &FileDescriptorProto) -> Printed {
-    let is_proto3 = file.syntax() == "proto3";
-    let mut header = format!("syntax = \"proto{}\";\n", if is_proto3 { 3 } else { 2 });
+    let (syntax, mut header) = match editions::of(file) {
+        Some((edition, _)) => (Syntax::Edition, format!("edition = \"{edition}\";\n")),
+        None if file.syntax() == "proto3" => (Syntax::Proto3, "syntax = \"proto3\";\n".to_owned()),
+        None => (Syntax::Proto2, "syntax = \"proto2\";\n".to_owned()),
+    };
     if !file.package().is_empty() {
         header += &format!("package {};\n", file.package());
     }
-    let mut scope = Scope::new(&file.message_type, file.extension.iter(), is_proto3);
-    let types = scope.next_messages()? + &enums(&file.enum_type)?;
+    let mut scope = Scope::new(&file.message_type, file.extension.iter(), syntax);
+    let types = scope.next_messages()? + &enums(&file.enum_type, syntax)?;
     let sections = [
         imports(file),
         statements(options_of!(file))?,
@@ -89,14 +103,14 @@ struct Scope<'a> {
     implicit: HashMap<&'a str, &'a DescriptorProto>,
     /// The text of the messages that must precede the current statement.
     preceding: String,
-    is_proto3: bool,
+    syntax: Syntax,
 }
 
 impl<'a> Scope<'a> {
     fn new(
         messages: &'a [DescriptorProto],
         fields: impl Iterator<Item = &'a FieldDescriptorProto>,
-        is_proto3: bool,
+        syntax: Syntax,
     ) -> Scope<'a> {
         let mut groups: HashSet<_> = fields.filter_map(group_name).collect();
         let mut implicit = HashMap::new();
@@ -110,7 +124,7 @@ impl<'a> Scope<'a> {
             remaining,
             implicit,
             preceding: String::new(),
-            is_proto3,
+            syntax,
         }
     }
 
@@ -118,7 +132,7 @@ impl<'a> Scope<'a> {
     fn next_messages(&mut self) -> Printed {
         let mut text = String::new();
         while let Some(Some(next)) = self.remaining.pop_if(|next| next.is_some()) {
-            text += &message(&format!("message {}", next.name()), next, self.is_proto3)?;
+            text += &message(&format!("message {}", next.name()), next, self.syntax)?;
         }
         Ok(text)
     }
@@ -141,17 +155,13 @@ impl<'a> Scope<'a> {
             Label::Repeated => "repeated ",
             Label::Required => "required ",
             Label::Optional if field.proto3_optional() => "optional ",
-            Label::Optional if self.is_proto3 || field.oneof_index.is_some() => "",
+            Label::Optional if self.syntax != Syntax::Proto2 || field.oneof_index.is_some() => "",
             Label::Optional => "optional ",
         };
         let suffix = format!("= {}{}", field.number(), field_options(field)?);
         if let Some(name) = group_name(field) {
             let body = self.take_implicit(name)?;
-            return message(
-                &format!("{label}group {name} {suffix}"),
-                body,
-                self.is_proto3,
-            );
+            return message(&format!("{label}group {name} {suffix}"), body, self.syntax);
         }
         if field.r#type() == Type::Message
             && self
@@ -218,11 +228,11 @@ impl<'a> Scope<'a> {
     }
 }
 
-fn message(header: &str, message: &DescriptorProto, is_proto3: bool) -> Printed {
+fn message(header: &str, message: &DescriptorProto, syntax: Syntax) -> Printed {
     let mut scope = Scope::new(
         &message.nested_type,
         message.field.iter().chain(&message.extension),
-        is_proto3,
+        syntax,
     );
     let mut fields = String::new();
     for field in message.field.iter().filter(|field| !is_in_oneof(field)) {
@@ -243,13 +253,13 @@ fn message(header: &str, message: &DescriptorProto, is_proto3: bool) -> Printed 
         .iter()
         .map(|range| numbers(range.start(), range.end()));
     let sections = [
-        reserved(ranges, &message.reserved_name),
+        reserved(ranges, &message.reserved_name, syntax),
         statements(options_of!(message))?,
         fields,
         scope.oneofs(message)?,
         extensions,
         scope.extends(&message.extension)?,
-        scope.next_messages()? + &enums(&message.enum_type)?,
+        scope.next_messages()? + &enums(&message.enum_type, syntax)?,
     ];
     debug_assert!(scope.remaining.is_empty());
     Ok(block(header, &sections))
@@ -310,14 +320,15 @@ fn field_options(field: &FieldDescriptorProto) -> Printed {
     Ok(bracketed(items))
 }
 
-fn enums(enums: &[EnumDescriptorProto]) -> Printed {
+fn enums(enums: &[EnumDescriptorProto], syntax: Syntax) -> Printed {
     let mut text = String::new();
     for values in enums {
         let ranges = values
             .reserved_range
             .iter()
             .map(|numbers| range(numbers.start(), numbers.end(), i32::MAX));
-        let mut body = reserved(ranges, &values.reserved_name) + &statements(options_of!(values))?;
+        let mut body =
+            reserved(ranges, &values.reserved_name, syntax) + &statements(options_of!(values))?;
         for value in &values.value {
             let options = bracketed(assignments(options_of!(value))?);
             body += &format!("{} = {}{options};\n", value.name(), value.number());
@@ -361,9 +372,13 @@ fn range(first: i32, last: i32, max: i32) -> String {
     }
 }
 
-fn reserved(ranges: impl Iterator<Item = String>, names: &[String]) -> String {
+fn reserved(ranges: impl Iterator<Item = String>, names: &[String], syntax: Syntax) -> String {
+    let spell = |name: &String| match syntax {
+        Syntax::Edition if is_identifier(name) => name.clone(),
+        _ => quote(name.as_bytes()),
+    };
     ranges
-        .chain(names.iter().map(|name| quote(name.as_bytes())))
+        .chain(names.iter().map(spell))
         .map(|item| format!("reserved {item};\n"))
         .collect()
 }

@@ -293,3 +293,56 @@ fn stored_schemas_need_only_a_valid_structure() {
 fn similar_field_names_are_accepted() {
     parse("syntax = 'proto3'; message A { bool user_id = 1; bool userid = 2; }");
 }
+
+#[test]
+fn an_edition_survives_printing_and_its_descriptor() {
+    let text = r#"edition = "2023"; package post; option features.enum_type = CLOSED;
+        message Parcel { reserved old, older; reserved 9 to max; .post.Parcel next = 1
+          [features.message_encoding = DELIMITED]; int32 grams = 2 [default = 5]; map<string, int32> stops = 3;
+          oneof payer { string sender = 4; } extensions 5 to 8; extend Parcel { bool late = 5; } }"#;
+    let schema = parse_with(text, &[]).unwrap();
+    let printed = schema.canonical().unwrap();
+    expect![[r#"
+        edition = "2023";
+        package post;
+
+        option features.enum_type = CLOSED;
+
+        message Parcel {
+          reserved 9 to max;
+          reserved old;
+          reserved older;
+
+          .post.Parcel next = 1 [features.message_encoding = DELIMITED];
+          int32 grams = 2 [default = 5];
+          map<string, int32> stops = 3;
+
+          oneof payer {
+            string sender = 4;
+          }
+
+          extensions 5 to 8;
+
+          extend Parcel {
+            bool late = 5;
+          }
+        }
+    "#]]
+    .assert_eq(&printed);
+    let descriptor = schema.formatted("serialized").unwrap().unwrap();
+    for other in [printed, descriptor] {
+        assert_eq!(
+            parse_with(&other, &[]).unwrap().normalized(),
+            schema.normalized()
+        );
+    }
+    for (right, wrong) in [("2023", "2022"), ("int32 grams", "optional int32 grams")] {
+        parse_with(&text.replace(right, wrong), &[]).unwrap_err();
+    }
+}
+
+#[test]
+fn a_carriage_return_ends_a_comment() {
+    let schema = parse_with("syntax = 'proto3';\r// A letter.\rmessage Letter {}\r", &[]).unwrap();
+    assert_eq!(schema.file().messages().len(), 1);
+}

@@ -1,10 +1,12 @@
 //! Parses `.proto` text with `protox-parse`, after a scan that enforces the limits.
 //!
 //! The scan also adapts text that Confluent accepts and the library does not. It removes comments,
-//! which may contain `/*`, and wraps the option values `[…]` and `-inf` as `{_: value}`.
+//! which may contain `/*`, and wraps the option values `[…]` and `-inf` as `{_: value}`. `editions`
+//! rewrites the tokens of an edition.
 
 use prost_reflect::prost_types::FileDescriptorProto;
 
+use super::editions::Rewriter;
 use super::limits::{self, Memory};
 use crate::format::{Budget, SchemaError};
 
@@ -15,7 +17,7 @@ const TOKEN_STEPS: usize = 10;
 const LITERAL_NON_ASCII_MAX: usize = 32;
 
 pub(super) fn parse(text: &str, budget: &Budget) -> Result<FileDescriptorProto, SchemaError> {
-    let prepared = prepare(text, budget)?;
+    let (prepared, edition) = prepare(text, budget)?;
     let mut file = protox_parse::parse("", &prepared).map_err(|error| {
         let position = error.span().map_or(prepared.len(), |span| span.start);
         syntax_error(
@@ -24,6 +26,7 @@ pub(super) fn parse(text: &str, budget: &Budget) -> Result<FileDescriptorProto, 
         )
     })?;
     file.source_code_info = None;
+    file.syntax = edition.map(str::to_owned).or(file.syntax);
     Ok(file)
 }
 
@@ -38,10 +41,15 @@ fn syntax_error(before: &str, cause: &str) -> SchemaError {
     SchemaError::Invalid(format!("line {line}, column {column}: {cause:.300}"))
 }
 
-/// Checks the limits, and returns the text for the library with the same line numbers.
-pub(super) fn prepare(text: &str, budget: &Budget) -> Result<String, SchemaError> {
+/// Checks the limits, and returns the text for the library with the same line numbers, and its
+/// edition.
+pub(super) fn prepare(
+    text: &str,
+    budget: &Budget,
+) -> Result<(String, Option<&'static str>), SchemaError> {
     limits::check_size(text)?;
     budget.spend(text.len() / 8)?;
+    let text = text.replace("\r\n", "\n").replace('\r', "\n");
     let mut scan = Scan::default();
     for token in tokens(text.trim_start_matches('\u{feff}')) {
         if token.starts_with("/*") && !token[2..].ends_with("*/") {
@@ -62,13 +70,14 @@ pub(super) fn prepare(text: &str, budget: &Budget) -> Result<String, SchemaError
     if scan.previous[0].is_empty() {
         return Err(SchemaError::Invalid("the schema is empty".into()));
     }
-    Ok(scan.output)
+    Ok((scan.output, scan.editions.edition))
 }
 
 #[derive(Default)]
 struct Scan<'a> {
     output: String,
     memory: Memory,
+    editions: Rewriter<'a>,
     /// The latest tokens, newest first.
     previous: [&'a str; 3],
     /// The expected closing brackets, and whether each also closes a wrapper.
@@ -119,10 +128,6 @@ impl<'a> Scan<'a> {
         self.previous = [token, last, second];
         let mut closes_wrapper = false;
         match token {
-            "edition" if last.is_empty() => {
-                let cause = "Protobuf editions are not supported; use proto2 or proto3";
-                return Err(syntax_error(&self.output, cause));
-            }
             "{" => self.brackets.push(("}", false)),
             "<" => self.brackets.push((">", false)),
             "[" => {
@@ -150,7 +155,11 @@ impl<'a> Scan<'a> {
             "\"" | "'" => return Err(syntax_error(&self.output, "the string is not closed")),
             _ => {}
         }
-        push_token(token, &mut self.output);
+        match self.editions.rewrite(token, last.is_empty()) {
+            Ok(None) => push_token(token, &mut self.output),
+            Ok(Some(replacement)) => self.output += &replacement,
+            Err(cause) => return Err(syntax_error(&self.output, cause)),
+        }
         self.output.extend(closes_wrapper.then_some('}'));
         limits::check_depth(self.brackets.len())
     }

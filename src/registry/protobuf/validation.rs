@@ -13,9 +13,9 @@ use prost_reflect::prost_types::{
 };
 
 use super::limits::{self, Memory};
-use super::names;
 use super::options::{self, Value};
 use super::wire::{self, Options, Payload};
+use super::{editions, names};
 use crate::format::{Budget, SchemaError, Validation};
 
 /// The options that affect records: their message, name and number.
@@ -45,7 +45,9 @@ pub(super) fn linkable(
         &mut file.message_type,
         &mut file.enum_type,
     )?;
-    if validator.needs_proto2 {
+    if editions::of(source).is_some() {
+        editions::lower(&mut file, source)?;
+    } else if validator.needs_proto2 {
         file.syntax = None;
     }
     Ok(file)

@@ -115,13 +115,13 @@ fn explanations_name_the_property_and_a_change_to_the_new_schema() {
     );
     expect![[r#"
         $.parts[].note: only the new schema declares this property, and the object in the old schema is open: it allows undeclared properties, so its data may use this name for any value, including one that the new schema rejects
-          remove the property, declare it as {}, or set the subject's compatibilityPolicy to LENIENT; otherwise a property can be added only after a version with "additionalProperties": false
+          remove the property, declare it as {}, or set the subject's compatibilityPolicy to LENIENT (milena schemas config --policy); otherwise a property can be added only after a version with "additionalProperties": false
         $.parts[].size: "maximum" is 5 in the new schema, but 9 in the old schema, whose data may violate it
           set "maximum" to 9 or more
         $.parts[].unit: the old schema allows "kg", but the new schema does not
           list "kg" in "enum"
         $.parts[].note: only the old schema declares this property, and the object in the new schema is open: it allows undeclared properties, so its data may use this name for any value, including one that the old schema rejects
-          keep the property, set "additionalProperties": false, or set the subject's compatibilityPolicy to LENIENT
+          keep the property, set "additionalProperties": false, or set the subject's compatibilityPolicy to LENIENT (milena schemas config --policy)
         $.parts[].size: "maximum" is 5 in the old schema, but 9 in the new schema, whose data may violate it
           set "maximum" to 5 or less
         $.parts[].unit: the new schema allows "kg", but the old schema does not

@@ -12,7 +12,7 @@ fn errors_name_the_place_and_the_cause() {
     let errors: String = [
         " ",
         "invalid0",
-        "edition = '2023';",
+        "edition = '2022';",
         "/* one\ntwo */ message A { optional bool a; }",
         "message A { message B { optional C c = 1; } }",
         "message A { optional A a = 1; optional A b = 1; }",
@@ -30,7 +30,7 @@ fn errors_name_the_place_and_the_cause() {
     expect![[r#"
         the schema is empty
         the schema is neither .proto text nor a valid FileDescriptorProto in base64
-        line 1, column 1: Protobuf editions are not supported; use proto2 or proto3
+        line 1, column 10: the edition must be "2023" or "2024"
         line 2, column 35: expected '=', but found ';'
         A.B.c: name 'C' is not defined
         A.b: field number '1' is already used

@@ -309,6 +309,7 @@ impl Reporter {
             problem: self.health.ready(Some(view)).err(),
             directories: view.directories().await,
             registry: view.registry.as_ref().map(|it| it.status()),
+            is_importing_schemas: view.registry.as_ref().is_some_and(|it| it.is_importing()),
             version: Some(release::description().to_owned()),
             offline_logs: self.offline_logs(view),
             problems,

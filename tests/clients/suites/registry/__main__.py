@@ -15,6 +15,7 @@ import threading
 import time
 from typing import Any
 
+import generated
 import harness
 import readable
 import serializers
@@ -41,6 +42,19 @@ def clients(name: str, writer: Node, reader: Node) -> None:
         harness.run(os.environ["GO_SUITE"], writer.url, reader.url)
     with check(f"{name}: Java's client, and its Avro texts and verdicts on generated schemas"):
         harness.run("java", "-cp", os.environ["AVRO_JARS"], HERE / "AvroComparison.java", writer.url, seconds=400)
+
+
+def generated_records(node: Node) -> None:
+    echoes = {"JavaScript": ["node", HERE / "echo.js"], "Go": [os.environ["GO_SUITE"], "echo"],
+              "Java": ["java", "-cp", os.environ["AVRO_JARS"], HERE / "Echo.java"]}
+    for sample in generated.samples(node):
+        with check(f"generated records of {sample.topic} pass between the commands and Python"):
+            generated.python(node, sample)
+        for language, command in echoes.items():
+            # Confluent's JSON serializer for Java is not on Maven Central.
+            if (language, sample.format) != ("Java", "json"):
+                with check(f"generated records of {sample.topic} pass between the commands and {language}"):
+                    generated.echo(node, sample, language, *command)
 
 
 def kills(nodes: list[Node]) -> None:
@@ -221,6 +235,9 @@ with Node("one") as one:
         readable.subjects(one)
     with check("Avro's logical types and unions have the bytes of Python's serializer"):
         readable.avro_types(one)
+    generated_records(one)
+    with check("the console sends a decoded record again, and checks and registers a version with references"):
+        readable.editing(one)
     with check("a search finds JSON that violates its schema, and numeric keys have no schema"):
         readable.undecoded(one)
     with check("a decoding group member that is interrupted skips no record"):

@@ -167,3 +167,32 @@ def subjects(node: Node) -> None:
     has(text, "already version 1")
     save({"name": "n", "type": "nothing"})
     equal(json.loads(node.milena("schemas", "check", file, "--output=json", status=1).stdout)["isCompatible"], False)
+
+
+def editing(node: Node) -> None:
+    # The fields are not in the order in which Milena encodes them.
+    original = prefix(node, "again-value", "PROTOBUF", 'syntax = "proto3"; message A {} message B { int32 a = 1; int32 b = 2; }') + b"\2\2\x10\2\x08\1"
+    store(node, "again", [original])
+    has(node.page("/topic/produce", topic="again", source="0.0"), '{"a":1,"b":2}')
+    form = {"format": "schema", "value-subject": "again-value", "value-version": "1", "value-message": "B"}
+    for value in ('{"a":1,"b":2}', '{"a":3}'):
+        node.page("/topic/produce", {**form, "value": value}, topic="again", source="0.0")
+    equal(stored(node, "again"), [original, original, original[:7] + b"\x08\3"])
+
+    node.register("hash", 4)
+    form = {"target": "signed", "format": "avro", "schema": '{"type":"array","items":"F"}', "references": "F=hash"}
+    has(node.page("/schema/register", {**form, "check": "true"}), "would be the first version of signed")
+    equal(node.call("GET /subjects/signed/versions")["error_code"], 40401)
+    has(node.page("/schema/register", form), "version=1")
+    has(node.page("/schema/register", subject="signed"), "F=hash:1")
+    has(node.page("/schema/register", {**form, "schema": '"int"', "check": "true"}), "is not compatible with signed", "To fix it")
+    pathlib.Path("signed.avsc").write_text(node.milena("schemas", "show", "signed").stdout)
+    has(node.milena("schemas", "check", "signed.avsc").text, "is compatible with signed")
+
+    pathlib.Path("sample.json").write_text('{"id": 7}')
+    has(node.milena("schemas", "register", "sample.json").stderr, "looks like a sample record")
+    node.milena("schemas", "config", "sample", "--policy", "lenient")
+    has(node.milena("schemas", "config", "sample").stdout, "compatibilityPolicy=LENIENT")
+    node.call("PUT /mode?force=true", {"mode": "IMPORT"})
+    harness.wait_until("health reports the mode", lambda: "mode IMPORT" in node.milena("cluster", "health", status=None).text)
+    node.milena("schemas", "config", "--mode", "readwrite")

@@ -170,6 +170,7 @@ impl Replica {
             let result = self.catch_up(leader).await;
             if self.state().position != position {
                 link.forget_confirmed();
+                link.set_importing(self.state().registry.is_importing());
             }
             self.outage
                 .replace(result.clone().err().map(|reason| (since, reason)));

@@ -29,6 +29,10 @@ func hasCode(err error, code int) bool {
 }
 
 func main() {
+	if os.Args[1] == "echo" {
+		echo(os.Args[2])
+		return
+	}
 	const subject = "go/letters-value"
 	ctx := context.Background()
 	writer := must(sr.NewClient(sr.URLs(os.Args[1])))

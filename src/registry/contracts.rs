@@ -1,4 +1,4 @@
-//! Checks the shapes of a new schema's `metadata` and `ruleSet`.
+//! Checks and compares the `metadata` and `ruleSet` of schemas.
 //!
 //! Only clients interpret them, but a client fails on a wrong type, and later versions inherit it.
 
@@ -6,6 +6,7 @@ use serde_json::Value;
 
 use crate::error::{Code, Result};
 use crate::records::SchemaFields;
+use crate::schema::Definition;
 
 enum Shape {
     Text,
@@ -53,7 +54,7 @@ const RULE_SET: Shape = Shape::Object(&[
     ("encodingRules", RULES),
 ]);
 
-pub(super) fn validate(fields: &SchemaFields) -> Result<()> {
+pub(crate) fn validate(fields: &SchemaFields) -> Result<()> {
     for (name, value, shape) in [
         ("metadata", &fields.metadata, METADATA),
         ("ruleSet", &fields.rule_set, RULE_SET),
@@ -65,7 +66,88 @@ pub(super) fn validate(fields: &SchemaFields) -> Result<()> {
     Ok(())
 }
 
+/// The metadata and the rules of a definition, without the differences between clients' spellings.
+#[derive(PartialEq)]
+pub(crate) struct Contract([Option<Value>; 2]);
+
+impl Contract {
+    pub(crate) fn of(definition: &Definition) -> Contract {
+        let parts = [
+            (&definition.metadata, METADATA),
+            (&definition.rule_set, RULE_SET),
+        ];
+        Contract(parts.map(|(json, shape)| {
+            let mut value = serde_json::from_str(json.as_ref()?).ok()?;
+            shape.simplify(&mut value);
+            Some(value)
+        }))
+    }
+
+    /// Whether a request with this contract finds a stored one. An absent part would be inherited,
+    /// so it matches any.
+    pub(crate) fn finds(&self, stored: &Definition) -> bool {
+        if self.0 == [None, None] {
+            return true;
+        }
+        let mut pairs = self.0.iter().zip(Contract::of(stored).0);
+        pairs.all(|(wanted, stored)| match (wanted, stored) {
+            (None, _) => true,
+            (Some(wanted), None) => is_unset(wanted),
+            (Some(wanted), Some(stored)) => *wanted == stored,
+        })
+    }
+}
+
+impl Definition {
+    /// Whether two registries mean the same by their definitions.
+    pub(crate) fn is_same(&self, other: &Definition) -> bool {
+        let contract = |it| {
+            Contract::of(it)
+                .0
+                .map(|part| part.filter(|it| !is_unset(it)))
+        };
+        (self.kind, &self.text, &self.references) == (other.kind, &other.text, &other.references)
+            && contract(self) == contract(other)
+    }
+}
+
+/// Whether a member has a value that some clients send instead of omitting it.
+pub(crate) fn is_unset(value: &Value) -> bool {
+    match value {
+        Value::Null | Value::Bool(false) => true,
+        Value::String(text) => text.is_empty(),
+        Value::Array(all) => all.is_empty(),
+        Value::Object(all) => all.is_empty(),
+        Value::Bool(true) | Value::Number(_) => false,
+    }
+}
+
 impl Shape {
+    /// Removes unset members, and sorts lists of texts, which are sets.
+    fn simplify(&self, value: &mut Value) {
+        match (self, value) {
+            (Shape::List(Shape::Text), Value::Array(all)) => {
+                all.sort_by(|left, right| left.as_str().cmp(&right.as_str()));
+                all.dedup();
+            }
+            (Shape::List(shape), Value::Array(all)) => {
+                all.iter_mut().for_each(|it| shape.simplify(it))
+            }
+            (Shape::Map(shape), Value::Object(all)) => {
+                all.values_mut().for_each(|it| shape.simplify(it))
+            }
+            (Shape::Object(shapes), Value::Object(all)) => {
+                for (name, shape) in *shapes {
+                    all.get_mut(*name)
+                        .into_iter()
+                        .for_each(|it| shape.simplify(it));
+                }
+                all.retain(|_, it| !is_unset(it));
+            }
+            _ => {}
+        }
+    }
+
     /// Returns the path of a wrong value, followed by what it must be.
     fn fault(&self, value: &Value) -> Option<String> {
         let member =
