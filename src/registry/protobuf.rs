@@ -75,7 +75,7 @@ impl ProtobufSchema {
     }
 
     fn qualified(&self) -> FileDescriptorProto {
-        normalization::qualify(&self.source, self.linked.file_descriptor_proto())
+        normalization::qualify(&self.source, &self.linked)
     }
 }
 

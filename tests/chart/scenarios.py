@@ -175,9 +175,10 @@ def values(_: Workers) -> None:
         placement += (",image.pullPolicy=Always,podLabels.a=b,serviceAccount.create=true,serviceAccount.annotations.a=b,enabled=true"
                       ",priorityClassName=high,extraVolumes[0].name=more,extraVolumes[0].configMap.name=more"
                       ",extraVolumeMounts[0].name=more,extraVolumeMounts[0].mountPath=/more"
-                      ",affinity.podAntiAffinity.requiredDuringSchedulingIgnoredDuringExecution[0].topologyKey=rack")
-        contains(helm("template", "--set", placement), "imagePullPolicy: Always", "a: b", 'serviceAccountName: "milena"', '"high"', '"/more"',
-                 '"topologyKey":"rack"', '"topologyKey":"kubernetes.io/hostname"')
+                      ",affinity.podAntiAffinity.requiredDuringSchedulingIgnoredDuringExecution[0].topologyKey=rack"
+                      ",affinity.podAntiAffinity.requiredDuringSchedulingIgnoredDuringExecution[0].labelSelector.matchLabels.a=b")
+        contains(helm("template", "--set", placement), "imagePullPolicy: Always", "a: b", 'serviceAccountName: "milena"', '"high"',
+                 '"/more"', '"topologyKey":"rack"', '"topologyKey":"kubernetes.io/hostname"')
         for options in ([], EVERY_FEATURE, ["--set", placement], ["--set=nodes=1,separateWorkers=false,networkPolicy=false"]):
             kubectl("create", "--dry-run=server", "--validate=strict", "--warnings-as-errors", "-f-", stdin=helm("template", *options))
     with check(f"{len(REJECTED)} invalid sets of values are rejected with their reasons"):

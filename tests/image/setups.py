@@ -97,7 +97,7 @@ def zookeeper(engine: Engine) -> None:
         variables = settings(zookeeper_connect="zookeeper:2181", broker_id=node, create_topics="letters:1:3",
                              advertised_listeners=f"PLAINTEXT://kafka-{node}:9092")
         refused = Container(engine, f"kafka-{node}", variables).start()
-        advice = dict(re.findall(r"^ +(KAFKA_\w+)=(.*)", refused.failure().replace("HOST-", "kafka-"), re.MULTILINE))
+        advice = dict(re.findall(r"^\t(KAFKA_\w+)=(.*)", refused.failure().replace("HOST-", "kafka-"), re.MULTILINE))
         refused.remove()
         nodes.append(Container(engine, f"kafka-{node}", variables | advice))
     for container in nodes:
@@ -184,7 +184,8 @@ def own_compose_files(engine: Engine) -> None:
             container.start()
         for container, service in zip(nodes, services, strict=True):
             contains(service, ":9555")
-            contains(DIRECT.open(Request(f"http://{container.ready().name}:9555", headers={"Host": "localhost:9555"})).read().decode(), "Topics")
+            request = Request(f"http://{container.ready().name}:9555", headers={"Host": "localhost:9555"})
+            contains(DIRECT.open(request).read().decode(), "Topics")
         engine.remove_all()
 
 

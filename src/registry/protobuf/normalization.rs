@@ -5,12 +5,12 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use prost_reflect::DescriptorPool;
 use prost_reflect::prost::Message;
 use prost_reflect::prost_types::field_descriptor_proto::{Label, Type};
 use prost_reflect::prost_types::{
     DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, FileDescriptorProto, MessageOptions,
 };
+use prost_reflect::{DescriptorPool, FileDescriptor};
 
 use super::limits::Memory;
 use super::option_codec::{OptionCodec, Order};
@@ -22,11 +22,12 @@ use crate::format::SchemaError;
 /// Returns a source with the resolved types of its linked copy, and without repeated imports.
 pub(super) fn qualify(
     source: &FileDescriptorProto,
-    linked: &FileDescriptorProto,
+    linked: &FileDescriptor,
 ) -> FileDescriptorProto {
+    let (pool, linked) = (linked.parent_pool(), linked.file_descriptor_proto());
     let mut file = source.clone();
-    qualify_messages(&mut file.message_type, &linked.message_type);
-    qualify_fields(&mut file.extension, &linked.extension);
+    qualify_messages(&mut file.message_type, &linked.message_type, pool);
+    qualify_fields(&mut file.extension, &linked.extension, pool);
     for (service, linked) in file.service.iter_mut().zip(&linked.service) {
         for (method, linked) in service.method.iter_mut().zip(&linked.method) {
             method.input_type.clone_from(&linked.input_type);
@@ -37,19 +38,30 @@ pub(super) fn qualify(
     file
 }
 
-fn qualify_messages(messages: &mut [DescriptorProto], linked: &[DescriptorProto]) {
+fn qualify_messages(
+    messages: &mut [DescriptorProto],
+    linked: &[DescriptorProto],
+    pool: &DescriptorPool,
+) {
     for (message, linked) in messages.iter_mut().zip(linked) {
-        qualify_messages(&mut message.nested_type, &linked.nested_type);
-        qualify_fields(&mut message.field, &linked.field);
-        qualify_fields(&mut message.extension, &linked.extension);
+        qualify_messages(&mut message.nested_type, &linked.nested_type, pool);
+        qualify_fields(&mut message.field, &linked.field, pool);
+        qualify_fields(&mut message.extension, &linked.extension, pool);
     }
 }
 
-fn qualify_fields(fields: &mut [FieldDescriptorProto], linked: &[FieldDescriptorProto]) {
+fn qualify_fields(
+    fields: &mut [FieldDescriptorProto],
+    linked: &[FieldDescriptorProto],
+    pool: &DescriptorPool,
+) {
     for (field, linked) in fields.iter_mut().zip(linked) {
         debug_assert_eq!(field.name, linked.name);
         // An edition's source has no groups, unlike its linked copy.
         field.r#type = match linked.r#type() {
+            Type::Group if pool.get_enum_by_name(linked.type_name()).is_some() => {
+                Some(Type::Enum.into())
+            }
             Type::Group if field.r#type() != Type::Group => Some(Type::Message.into()),
             _ => linked.r#type,
         };

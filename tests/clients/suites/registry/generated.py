@@ -99,7 +99,9 @@ def avro_types() -> list[tuple[Any, Callable[[], Pair]]]:
         (node, lambda: same(RANDOM.choice([{"next": None}, {"next": {"next": None}}]))),
         (["string", "long", "boolean"], either),
         ({"type": "bytes", **decimal}, lambda: same(Decimal(integer(LONG_BITS)).scaleb(-3))),
-        ({"type": "fixed", "name": "Amount", "size": 8, **decimal}, lambda: same(Decimal(integer(LONG_BITS)).scaleb(-3))),
+        # Go's library writes a fixed decimal only if the value needs all its bytes.
+        ({"type": "fixed", "name": "Amount", "size": 8, **decimal},
+         lambda: same(Decimal(RANDOM.choice([-1, 1]) * RANDOM.randrange(1 << 56, 1 << 59)).scaleb(-3))),
         ({"type": "string", "logicalType": "uuid"}, identifier),
         logical("int", "date", "", "milliseconds"), logical("int", "time", "-millis", "milliseconds"),
         logical("long", "time", "-micros", "microseconds"),
