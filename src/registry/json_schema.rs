@@ -7,6 +7,7 @@
 //! followed with work lists.
 
 mod compiler;
+mod formats;
 mod keywords;
 mod model;
 mod numbers;

@@ -191,6 +191,11 @@ pub(crate) fn parse_guid(text: &str) -> Option<Digest> {
         .map(u128::to_be_bytes)
 }
 
+/// Accepts only the form with hyphens, which all libraries read.
+pub(crate) fn parse_uuid(text: &str) -> Option<Digest> {
+    parse_guid(text).filter(|it| format_guid(*it).eq_ignore_ascii_case(text))
+}
+
 pub(crate) fn format_guid(guid: Digest) -> String {
     SchemaId::Guid(guid).to_string()
 }

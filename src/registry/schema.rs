@@ -192,6 +192,14 @@ impl Parsed {
         with_format!(self, it => it.formatted(format))
     }
 
+    /// Returns a warning if clients disagree on the indexes of one of its Protobuf messages.
+    pub(crate) fn ambiguity(&self) -> Option<String> {
+        match self {
+            Parsed::Protobuf(schema) => schema.any_ambiguity(),
+            _ => None,
+        }
+    }
+
     pub(crate) fn forms(&self) -> Result<Forms, SchemaError> {
         let digest = |text: String| Md5::digest(text).into();
         let canonical = digest(self.print(false)?);

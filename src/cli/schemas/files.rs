@@ -104,12 +104,6 @@ impl Command<'_> {
 
     async fn schema(&self, arguments: &FileArguments) -> Result<Schema, Failure> {
         let mut schema = arguments.schema()?;
-        if schema.resembles_a_record() {
-            warn(&format!(
-                "{} looks like a sample record; as a JSON Schema without \"type\" or \"properties\", it accepts nearly everything",
-                arguments.file.display()
-            ));
-        }
         let subject = arguments.subject();
         if let Some(version) = self
             .registry
@@ -118,6 +112,9 @@ impl Command<'_> {
         {
             self.session
                 .note(&format!("The references of version {version} apply."));
+        }
+        for warning in self.registry.warnings(&subject, &schema).await {
+            warn(&warning);
         }
         Ok(schema)
     }

@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 
-use super::schemas::version_url;
+use super::schemas::{version_url, warnings};
 use crate::context::Context;
 use crate::error::{PageError, Result};
 use crate::layout::Page;
@@ -54,7 +54,7 @@ async fn verdict(cx: &Context) -> Result<Markup> {
             "The schema " (verdict.predicate()) " " (name(subject)) " (" (name(&verdict.level)) ")."
             @if !verdict.reasons.is_empty() { ul { @for reason in &verdict.reasons { li { (shown(reason).up_to(2_000)) } } } }
         }
-        @if schema.resembles_a_record() { p.notice.warn { "It looks like a sample record. As a JSON Schema, it accepts nearly everything." } }
+        (warnings(cx, subject, &schema).await?)
     })
 }
 

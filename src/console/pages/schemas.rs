@@ -11,7 +11,7 @@ use crate::record_text::visible;
 use crate::registry::client;
 use crate::widgets::{self, Tone, badge, field, name, table};
 use milena_registry::client::{Schema, optional, parse_id};
-use milena_wire::model::truncate_utf8;
+use milena_wire::model::{shown, truncate_utf8};
 
 const SHOWN_BYTES_MAX: usize = 256 << 10;
 const LISTED_VERSIONS_MAX: usize = 1_000;
@@ -159,6 +159,14 @@ fn listing(text: &str, is_diff: bool) -> Markup {
     }
 }
 
+pub(super) async fn warnings(cx: &Context, subject: &str, schema: &Schema) -> Result<Markup> {
+    let registry = client(cx)?;
+    let warnings = Box::pin(registry.warnings(subject, schema)).await;
+    Ok(
+        html! { @for warning in warnings { p.notice.warn { "Warning: " (shown(warning).up_to(2_000)) "." } } },
+    )
+}
+
 pub(crate) async fn version(cx: &Context) -> Result<Page> {
     let _permit = cx.state.scans.acquire().await;
     let selected = Selected::load(cx).await?;
@@ -170,6 +178,7 @@ pub(crate) async fn version(cx: &Context) -> Result<Page> {
     } } };
     let contract = selected.schema.contract();
     let body = html! {
+        (warnings(cx, &selected.subject, &selected.schema).await?)
         section.card { (selected.toolbar(cx, None)) (listing(&selected.schema.text(), false)) }
         @if !references.is_empty() { (widgets::card("References", &table(&["Name", "Subject", "#Version"], &rows))) }
         @if !contract.is_empty() { (widgets::card("Metadata and rules", &listing(&contract, false))) }

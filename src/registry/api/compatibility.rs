@@ -95,8 +95,9 @@ impl<'a> Planner<'a> {
         if messages.is_empty() {
             return Ok(());
         }
+        // Clients match the start of this message.
         Err(Code::Incompatible.because(format!(
-            "The schema is incompatible with an earlier schema of subject '{subject}', whose level is {}. {}",
+            "Schema being registered is incompatible with an earlier schema for subject '{subject}', whose level is {}. {}",
             config.level,
             messages.join(" ")
         )))

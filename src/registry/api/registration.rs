@@ -107,6 +107,12 @@ impl<'a> Planner<'a> {
             candidates
                 .extend((stored.kind == wanted.kind && contract.finds(stored)).then_some(version));
         }
+        // Earlier releases stored a version for each spelling, and each keeps its id.
+        candidates.sort_by_key(|it| {
+            let stored = &it.schema.definition;
+            (wanted.metadata.is_some() && wanted.metadata != stored.metadata)
+                || (wanted.rule_set.is_some() && wanted.rule_set != stored.rule_set)
+        });
         Ok(candidates)
     }
 
@@ -135,6 +141,7 @@ impl<'a> Planner<'a> {
             return Ok(Some(printed));
         }
         let forms = parsed.forms()?;
+        let is_ambiguous = wanted.is_descriptor() && parsed.ambiguity().is_some();
         drop(parsed);
         self.compute_forms(candidates.clone())?;
         let references = BTreeSet::from_iter(&wanted.references);
@@ -150,8 +157,7 @@ impl<'a> Planner<'a> {
             })
         };
         // A serializer derives its Protobuf schema from generated code, so it never has the spelling
-        // of a registered file. Only a lookup settles for that: clients count the messages of the two
-        // spellings differently.
+        // of a registered file. Only a lookup settles for that.
         let ignores_spelling =
             wanted.kind == SchemaType::Protobuf && self.request.route == Route::Lookup;
         // Another registry may have reordered the keys of the text that the same client sent to it.
@@ -163,8 +169,18 @@ impl<'a> Planner<'a> {
                         && (ignores_spelling || it.may_be_reordered(stored))
                 })
         };
-        let equivalent = candidates.clone().find(is_equivalent);
-        Ok(equivalent.or_else(|| candidates.find(is_reordered)))
+        if let Some(equivalent) = candidates.clone().find(is_equivalent) {
+            return Ok(Some(equivalent));
+        }
+        match candidates.find(is_reordered) {
+            Some(it) if is_ambiguous && it.schema.forms().is_some_and(|forms| !forms.may_be_reordered(&it.schema.definition)) => {
+                Err(Code::SchemaNotFound.because(format!(
+                    "Schema not found. Version {} is equivalent, but has a message nested after a map field, which other clients would misread. Move that message, or set normalize.schemas=true.",
+                    it.number
+                )))
+            }
+            found => Ok(found),
+        }
     }
 
     /// Each version is parsed once, with a budget of its own, so that a subject with many versions

@@ -224,7 +224,7 @@ fn selector(text: &str) -> Result<Selector> {
         Ok(-1) => Ok(Selector::Latest),
         _ if text.eq_ignore_ascii_case("latest") => Ok(Selector::Latest),
         _ => Err(Code::InvalidVersion.because(format!(
-            "The version '{text}' is neither a positive integer nor \"latest\"."
+            "The specified version '{text}' is not a valid version id. Use a positive integer or \"latest\"."
         ))),
     }
 }

@@ -79,7 +79,12 @@ fn one_of(
         .iter()
         .copied()
         .find(|it| it.eq_ignore_ascii_case(text));
-    choice.ok_or_else(|| code.because(format!("The {name} must be one of {}.", choices.join(", "))))
+    choice.ok_or_else(|| {
+        code.because(format!(
+            "Invalid {name}. It must be one of {}.",
+            choices.join(", ")
+        ))
+    })
 }
 
 impl Setting {
@@ -119,7 +124,7 @@ impl Planner<'_> {
         let text = |name| values.get(name).and_then(Value::as_str);
         Ok(Config {
             level: one_of(
-                "stored compatibility",
+                "stored compatibility level",
                 values.get(LEVEL),
                 &LEVELS,
                 Code::InvalidConfig,
@@ -271,11 +276,13 @@ fn config_changes(mut body: Values) -> Result<Values> {
     }
     let mut changes = Values::new();
     for (name, value) in body {
-        let choose = |choices| one_of(&name, Some(&value), choices, Code::InvalidConfig);
+        let choose = |name, choices| one_of(name, Some(&value), choices, Code::InvalidConfig);
         let value = match (&*name, &value) {
             (_, Value::Null) => continue,
-            ("compatibility", _) => choose(&LEVELS)?.into(),
-            ("compatibilityPolicy", _) => choose(&["STRICT", "LENIENT"])?.into(),
+            ("compatibility", _) => choose("compatibility level", &LEVELS)?.into(),
+            ("compatibilityPolicy", _) => {
+                choose("compatibility policy", &["STRICT", "LENIENT"])?.into()
+            }
             ("normalize" | "validateNewSchemas", Value::Bool(_))
             | ("validateFields" | "validateRules", Value::Bool(false)) => value,
             ("alias" | "compatibilityGroup", Value::String(text))

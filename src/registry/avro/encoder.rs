@@ -14,6 +14,7 @@ use crate::decimal::Decimal;
 use crate::format::Budget;
 use crate::json::Json;
 use crate::payload::{BYTES_MAX, PayloadError, Result, TOO_LARGE, deeper, mismatch, write_zigzag};
+use crate::records::parse_uuid;
 
 const UUID: &str = "a UUID such as \"00000000-0000-0000-0000-000000000000\"";
 
@@ -225,7 +226,7 @@ impl Encoder<'_> {
             (Primitive::Boolean, Json::Bool(value)) => self.out.push((*value).into()),
             (Primitive::String, Json::String(text)) => {
                 if logical::is_uuid(properties) {
-                    logical::parse_uuid(text)?;
+                    parse_uuid(text)?;
                 }
                 self.delimited(text.as_bytes());
             }
@@ -277,7 +278,7 @@ impl Encoder<'_> {
                 decimal.parse(text, size)
             }
             (None, Json::String(text)) if is_uuid && text.len() == 36 => {
-                logical::parse_uuid(text).map(Vec::from)
+                parse_uuid(text).map(Vec::from)
             }
             (None, Json::String(text)) => text.chars().map(|it| u8::try_from(it).ok()).collect(),
             _ => None,

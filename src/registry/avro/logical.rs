@@ -5,7 +5,7 @@ use chrono::{DateTime, Datelike as _, NaiveDate, NaiveDateTime, NaiveTime};
 
 use super::model::{Primitive, Properties};
 use crate::decimal::Decimal;
-use milena_wire::record::schema_id::SchemaId;
+use crate::records::format_guid;
 
 /// The attributes are searched for each value, so only this many count.
 const PROPERTIES_MAX: usize = 32;
@@ -31,13 +31,7 @@ pub(super) fn is_uuid(properties: &Properties) -> bool {
 }
 
 pub(super) fn print_uuid(bytes: &[u8]) -> Option<String> {
-    Some(SchemaId::Guid(bytes.try_into().ok()?).to_string())
-}
-
-/// Accepts only the form with hyphens, which all libraries read.
-pub(super) fn parse_uuid(text: &str) -> Option<[u8; 16]> {
-    crate::records::parse_guid(text)
-        .filter(|bytes| print_uuid(bytes).is_some_and(|it| it.eq_ignore_ascii_case(text)))
+    bytes.try_into().ok().map(format_guid)
 }
 
 #[derive(Clone, Copy, PartialEq)]

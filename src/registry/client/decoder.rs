@@ -189,7 +189,6 @@ impl<T: Transport> Decoder<T> {
     /// Returns `None` unless the part is decoded, and its JSON can be encoded again.
     pub async fn editable(&self, record: &ConsumerRecord, part: Part) -> Option<Editable> {
         let decoded = self.decode(record, part).await.ok()??;
-        let json = decoded.json.ok()?;
         let hint = part.subject(&record.topic);
         let (subject, version) = self.client.locate(decoded.id, &hint).await.ok()??;
         let key = (decoded.id, part, Arc::clone(&record.topic));
@@ -198,6 +197,8 @@ impl<T: Transport> Decoder<T> {
         let data = part.select(&record.key, &record.value).as_deref()?;
         let rest = SchemaId::split(header, data)?.1;
         let (header, payload) = header.map_or((None, rest), |_| (Some(rest), data));
+        // This fails for a windowed key, whose JSON is not that of the schema.
+        let json = codec.decode(header, payload).ok()?;
         let message = codec.message_of(header, payload);
         let encoder = self
             .client

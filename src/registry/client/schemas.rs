@@ -8,8 +8,9 @@ use similar::TextDiff;
 use super::{Client, Reference, Result, Schema, SchemaType, Transport};
 use crate::codec::Codec;
 use crate::error::ApiError;
+use crate::format::{Budget, Validation};
 use crate::json::Json;
-use crate::schema::{Definition, Digest};
+use crate::schema::{Definition, Digest, Parsed};
 use crate::state::{DEPENDENCIES_MAX, RESOLVED_BYTES_MAX, Registry};
 use crate::subject;
 
@@ -89,6 +90,13 @@ pub(super) struct Resolved {
 }
 
 impl Resolved {
+    pub(super) fn parse(&self) -> Result<Parsed> {
+        let budget = Budget::default();
+        Ok(self
+            .referenced
+            .parse(&self.context, &self.definition, Validation::Stored, &budget)?)
+    }
+
     pub(super) fn compile(&self) -> Result<Codec> {
         let dependencies = self
             .referenced

@@ -43,7 +43,7 @@ impl Verdict {
 
 impl Schema {
     /// Whether a JSON Schema seems to be a sample record. As a schema, that accepts nearly anything.
-    pub fn resembles_a_record(&self) -> bool {
+    fn resembles_a_record(&self) -> bool {
         let text = self.schema.as_deref().unwrap_or_default();
         let json: Value = serde_json::from_str(text).unwrap_or_default();
         self.kind() == SchemaType::Json
@@ -79,6 +79,28 @@ impl<T: Transport> Client<T> {
         }
         schema.references = latest.references;
         Ok(latest.version)
+    }
+
+    /// Returns why a valid schema may still cause trouble in applications.
+    pub async fn warnings(&self, subject: &str, schema: &Schema) -> Vec<String> {
+        let mut warnings = Vec::from_iter(schema.resembles_a_record().then(|| {
+            r#"the schema looks like a sample record; without "type" or "properties", it accepts nearly everything"#.to_owned()
+        }));
+        // A check or a registration reports a schema that cannot be parsed.
+        let Ok(parsed) = self
+            .resolve(subject, schema.clone())
+            .await
+            .and_then(|it| it.parse())
+        else {
+            return warnings;
+        };
+        if let Parsed::Avro(schema) = &parsed
+            && let Err(error) = schema.validate_defaults(&Budget::default())
+        {
+            warnings.push(format!("{error}; Python's deserializer rejects such a schema, and Java's fails when it needs the default"));
+        }
+        warnings.extend(parsed.ambiguity());
+        warnings
     }
 
     /// Changes nothing. An invalid schema is incompatible.

@@ -1,16 +1,16 @@
 //! Checks a record against a JSON Schema, within a budget.
 //!
-//! What cannot be checked passes: `format`, a reference that does not resolve, and a pattern with a
-//! feature such as look-ahead.
+//! What cannot be checked passes: a reference that does not resolve, a pattern with a feature such as
+//! look-ahead, and most values of `format`. A stored record passes with any format.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::keywords::{Draft, as_list, is_schema, members};
 use super::numbers::{self, Comparable};
-use super::parse_document;
 use super::patterns::PatternCache;
 use super::references::{Location, Resolver};
+use super::{formats, parse_document};
 use crate::format::{Budget, Dependency, SchemaError, Validation};
 use crate::json::Json;
 use crate::payload::{PayloadError, Result, deeper, mismatch};
@@ -52,20 +52,26 @@ impl Validator {
     }
 
     pub(crate) fn check(&self, value: &Json, budget: &Budget) -> Result<()> {
-        self.check_as(self.default_draft, value, budget)
+        self.check_as(self.default_draft, false, value, budget)
     }
 
     /// Checks a record that is about to be written. If the schema names no draft, Java assumes
     /// draft 7 and Python the newest one, so the record must satisfy both.
     pub(crate) fn check_new(&self, value: &Json, budget: &Budget) -> Result<()> {
-        self.check(value, budget)?;
+        self.check_as(self.default_draft, true, value, budget)?;
         if self.default_draft == Draft::V2020 || Draft::of(&self.root).is_some() {
             return Ok(());
         }
-        self.check_as(Draft::V2020, value, budget)
+        self.check_as(Draft::V2020, true, value, budget)
     }
 
-    fn check_as(&self, draft: Draft, value: &Json, budget: &Budget) -> Result<()> {
+    fn check_as(
+        &self,
+        draft: Draft,
+        checks_formats: bool,
+        value: &Json,
+        budget: &Budget,
+    ) -> Result<()> {
         let resolver = Resolver::new(
             &self.root,
             &self.dependencies,
@@ -80,7 +86,8 @@ impl Validator {
             patterns,
             budget,
             pattern_budget: Budget::new(PATTERN_STEPS_MAX),
-            unchecked_patterns: 0,
+            checks_formats,
+            unchecked: 0,
             scope: Vec::new(),
         }
         .check(root, root.json, value)
@@ -172,8 +179,10 @@ struct Walk<'a> {
     patterns: &'a mut PatternCache,
     budget: &'a Budget,
     pattern_budget: Budget,
-    /// While this count grows, a match is uncertain, and must not cause a rejection.
-    unchecked_patterns: usize,
+    checks_formats: bool,
+    /// The patterns and formats that were not checked. While this count grows, a match is uncertain, and
+    /// must not cause a rejection.
+    unchecked: usize,
     /// The schemas that are being evaluated, the outermost first.
     scope: Vec<Location<'a>>,
 }
@@ -242,7 +251,7 @@ impl<'a> Walk<'a> {
         let result = self
             .patterns
             .is_match(pattern, text, &self.pattern_budget)?;
-        self.unchecked_patterns += usize::from(result.is_none());
+        self.unchecked += usize::from(result.is_none());
         Ok(result)
     }
 
@@ -286,6 +295,11 @@ impl<'a> Walk<'a> {
                         value,
                     )?;
                 }
+                if let Some(format) = at.text("format") {
+                    let verdict = formats::matches(format, text).filter(|_| self.checks_formats);
+                    self.unchecked += usize::from(verdict.is_none());
+                    require(verdict != Some(false), at, "format", value)?;
+                }
                 check_count(at, ["minLength", "maxLength"], text.chars().count(), value)
             }
             Json::Array(elements) => {
@@ -317,7 +331,7 @@ impl<'a> Walk<'a> {
             evaluated.extend(self.check(at, schema, value)?);
         }
         for (keyword, allowed) in [("anyOf", 1..=usize::MAX), ("oneOf", 1..=1), ("not", 0..=0)] {
-            let unchecked = self.unchecked_patterns;
+            let unchecked = self.unchecked;
             let mut matches = 0;
             for schema in schemas(keyword) {
                 if let Some(found) = self.attempt(at, schema, value)? {
@@ -325,7 +339,7 @@ impl<'a> Walk<'a> {
                     evaluated.extend(found);
                 }
             }
-            let is_uncertain = matches > 0 && self.unchecked_patterns > unchecked;
+            let is_uncertain = matches > 0 && self.unchecked > unchecked;
             require(
                 allowed.contains(&matches) || is_uncertain,
                 at,
@@ -334,10 +348,10 @@ impl<'a> Walk<'a> {
             )?;
         }
         if let Some(condition) = at.get("if") {
-            let unchecked = self.unchecked_patterns;
+            let unchecked = self.unchecked;
             let found = self.attempt(at, condition, value)?;
             if let Some(schema) = at.get(if found.is_some() { "then" } else { "else" })
-                && self.unchecked_patterns == unchecked
+                && self.unchecked == unchecked
             {
                 evaluated.extend(self.check(at, schema, value)?);
             }

@@ -6,7 +6,8 @@
 use std::sync::LazyLock;
 
 use prost_reflect::DescriptorPool;
-use prost_reflect::prost_types::FileDescriptorProto;
+use prost_reflect::prost_types::descriptor_proto::ExtensionRange;
+use prost_reflect::prost_types::{DescriptorProto, FileDescriptorProto};
 
 pub(super) const GOOGLE_TYPES: [(&str, &str); 17] = [
     (
@@ -106,18 +107,62 @@ const META: &str = "import 'google/protobuf/descriptor.proto';
     extend google.protobuf.EnumOptions { Meta enum_meta = 1088; }
     extend google.protobuf.EnumValueOptions { Meta enum_value_meta = 1088; }";
 
+const LANGUAGE_FEATURES: [(&str, &str); 3] = [
+    (
+        "cpp_features.proto",
+        "extend google.protobuf.FeatureSet { optional CppFeatures cpp = 1000; }
+         message CppFeatures { optional bool legacy_closed_enum = 1;
+           optional StringType string_type = 2; optional bool enum_name_uses_string_view = 3;
+           enum StringType { STRING_TYPE_UNKNOWN = 0; VIEW = 1; CORD = 2; STRING = 3; } }",
+    ),
+    (
+        "java_features.proto",
+        "extend google.protobuf.FeatureSet { optional JavaFeatures java = 1001; }
+         message JavaFeatures { optional bool legacy_closed_enum = 1;
+           optional Utf8Validation utf8_validation = 2; optional bool large_enum = 3;
+           optional bool use_old_outer_classname_default = 4; optional Nesting nest_in_file_class = 5;
+           enum Utf8Validation { UTF8_VALIDATION_UNKNOWN = 0; DEFAULT = 1; VERIFY = 2; }
+           enum Nesting { NEST_IN_FILE_CLASS_UNKNOWN = 0; NO = 1; YES = 2; LEGACY = 3; } }",
+    ),
+    (
+        "go_features.proto",
+        "extend google.protobuf.FeatureSet { optional GoFeatures go = 1002; }
+         message GoFeatures { optional bool legacy_unmarshal_json_enum = 1;
+           optional APILevel api_level = 2; optional StripEnumPrefix strip_enum_prefix = 3;
+           enum APILevel { API_LEVEL_UNSPECIFIED = 0; API_OPEN = 1; API_HYBRID = 2; API_OPAQUE = 3; }
+           enum StripEnumPrefix { STRIP_ENUM_PREFIX_UNSPECIFIED = 0; STRIP_ENUM_PREFIX_KEEP = 1;
+             STRIP_ENUM_PREFIX_GENERATE_BOTH = 2; STRIP_ENUM_PREFIX_STRIP = 3; } }",
+    ),
+];
+
+/// The library's `FeatureSet` is older than the first edition.
+fn update_features(features: &mut DescriptorProto) {
+    let values = features.enum_type.iter_mut().flat_map(|it| &mut it.value);
+    values
+        .filter(|it| it.name() == "NONE")
+        .for_each(|it| it.number = Some(3));
+    features.extension_range = vec![ExtensionRange {
+        start: Some(1_000),
+        end: Some(10_001),
+        options: None,
+    }];
+}
+
 pub(super) fn file(path: &str) -> Option<FileDescriptorProto> {
-    // The features of languages affect only generated code.
-    if path.starts_with("google/protobuf/") && path.ends_with("_features.proto") {
-        return Some(FileDescriptorProto::default());
-    }
-    if path.starts_with("google/protobuf/") {
-        return Some(
-            DescriptorPool::global()
-                .get_file_by_name(path)?
-                .file_descriptor_proto()
-                .clone(),
-        );
+    if let Some(name) = path.strip_prefix("google/protobuf/") {
+        if let Some((_, body)) = LANGUAGE_FEATURES.iter().find(|it| it.0 == name) {
+            let text = format!("package pb; import 'google/protobuf/descriptor.proto'; {body}");
+            return Some(protox_parse::parse(path, &text).expect("the built-in files are valid"));
+        }
+        let mut file = DescriptorPool::global()
+            .get_file_by_name(path)?
+            .file_descriptor_proto()
+            .clone();
+        let messages = file.message_type.iter_mut();
+        messages
+            .filter(|it| it.name() == "FeatureSet")
+            .for_each(update_features);
+        return Some(file);
     }
     let (directory, name) = path.strip_suffix(".proto")?.rsplit_once('/')?;
     let body = match (directory, name) {

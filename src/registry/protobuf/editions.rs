@@ -105,6 +105,14 @@ fn is_declaration(keyword: &str) -> bool {
     )
 }
 
+/// Whether an option is a feature that generated code omits from its descriptor.
+pub(super) fn is_only_for_protoc(option: &UninterpretedOption) -> bool {
+    matches!(
+        options::name(option).strip_prefix("features."),
+        Some("enforce_naming_style" | "default_symbol_visibility" | "enforce_proto_limits")
+    )
+}
+
 /// The features that affect records. Every parser reads both encodings of repeated fields.
 #[derive(Clone, Default)]
 struct Features {
@@ -124,9 +132,18 @@ impl Features {
             };
             for (key, value) in entries {
                 let Value::Word(word) = value else { continue };
-                match &*key {
-                    "field_presence" => features.presence = format!("{word:.20}"),
-                    "message_encoding" => features.encoding = format!("{word:.20}"),
+                match (&*key, &*word) {
+                    ("field_presence", "EXPLICIT" | "IMPLICIT" | "LEGACY_REQUIRED") => {
+                        features.presence = word
+                    }
+                    ("message_encoding", "LENGTH_PREFIXED" | "DELIMITED") => {
+                        features.encoding = word
+                    }
+                    ("field_presence" | "message_encoding", _) => {
+                        return Err(SchemaError::Invalid(format!(
+                            "the feature {key} has no value {word:.50}"
+                        )));
+                    }
                     _ => {}
                 }
             }

@@ -110,11 +110,25 @@ impl ProtobufSchema {
 
     pub(crate) fn ambiguity(&self, name: Option<&str>) -> Option<String> {
         let message = self.message_named(name).ok()?;
-        (indexes::of(&message, true) != indexes::of(&message, false)).then(|| {
-            format!(
-                "{} is nested after a map field, so some deserializers take it for another message; declare it before the map field, or outside its parent",
-                message.full_name()
-            )
-        })
+        (indexes::of(&message, true) != indexes::of(&message, false)).then(|| warning(&message))
     }
+
+    pub(crate) fn any_ambiguity(&self) -> Option<String> {
+        let mut pending = Vec::from_iter(self.linked.messages());
+        while let Some(parent) = pending.pop() {
+            let mut later = parent.child_messages().skip_while(|it| !it.is_map_entry());
+            if let Some(message) = later.find(|it| !it.is_map_entry()) {
+                return Some(warning(&message));
+            }
+            pending.extend(parent.child_messages());
+        }
+        None
+    }
+}
+
+fn warning(message: &MessageDescriptor) -> String {
+    format!(
+        "{} is nested after a map field, so some deserializers take its records for another message; declare it before the map field, or outside its parent",
+        message.full_name()
+    )
 }

@@ -16,7 +16,7 @@ use super::limits::Memory;
 use super::option_codec::{OptionCodec, Order};
 use super::options::Value;
 use super::wire::{self, Options};
-use super::{descriptor, names, options};
+use super::{descriptor, editions, names, options};
 use crate::format::SchemaError;
 
 /// Returns a source with the resolved types of its linked copy, and without repeated imports.
@@ -112,7 +112,10 @@ fn normalize_options(codec: &mut OptionCodec, site: &Options<'_>) -> Result<Vec<
     let (mut binary, source) = site.split()?;
     let mut declared = Vec::new();
     let mut undeclared = Vec::new();
-    for option in source {
+    for option in source
+        .into_iter()
+        .filter(|it| !editions::is_only_for_protoc(it))
+    {
         let length = declared.len();
         if !codec.encode(site, &option, &mut declared)? {
             declared.truncate(length);

@@ -336,9 +336,30 @@ fn an_edition_survives_printing_and_its_descriptor() {
             schema.normalized()
         );
     }
-    for (right, wrong) in [("2023", "2022"), ("int32 grams", "optional int32 grams")] {
+    for (right, wrong) in [
+        ("2023", "2022"),
+        ("DELIMITED", "DELIMTED"),
+        ("int32 grams", "optional int32 grams"),
+    ] {
         parse_with(&text.replace(right, wrong), &[]).unwrap_err();
     }
+}
+
+/// The bytes are the options that protoc writes for the file.
+#[test]
+fn the_features_of_a_descriptor_have_the_numbers_of_protoc() {
+    let text = "edition = '2024'; import 'google/protobuf/go_features.proto';
+        option features = { utf8_validation: NONE, [pb.go]: { api_level: API_OPAQUE } };
+        option features.enforce_naming_style = STYLE_LEGACY;";
+    let schema = parse_with(text, &[]).unwrap();
+    let descriptor = schema.formatted("serialized").unwrap().unwrap();
+    let bytes = STANDARD.decode(&descriptor).unwrap();
+    let features = b"\x92\x03\x07\x20\x03\xd2\x3e\x02\x10\x03";
+    assert!(bytes.windows(features.len()).any(|it| it == features));
+    assert_eq!(
+        parse_with(&descriptor, &[]).unwrap().normalized(),
+        schema.normalized()
+    );
 }
 
 #[test]

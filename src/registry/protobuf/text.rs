@@ -49,7 +49,9 @@ pub(super) fn prepare(
 ) -> Result<(String, Option<&'static str>), SchemaError> {
     limits::check_size(text)?;
     budget.spend(text.len() / 8)?;
-    let text = text.replace("\r\n", "\n").replace('\r', "\n");
+    // Beside line feeds, a carriage return is only white space, as for protoc.
+    let has_line_feeds = text.trim_end().contains('\n');
+    let text = text.replace('\r', if has_line_feeds { "\r" } else { "\n" });
     let mut scan = Scan::default();
     for token in tokens(text.trim_start_matches('\u{feff}')) {
         if token.starts_with("/*") && !token[2..].ends_with("*/") {

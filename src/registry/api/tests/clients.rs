@@ -33,6 +33,16 @@ fn a_descriptor_finds_its_file_and_is_answered_with_a_descriptor() {
     assert!(stored.contains("message Letter"), "{stored}");
     let other = descriptor(&mut it, "other", &LETTER.replace("stamp = 2", "stamp = 3"));
     assert_eq!(it.send("POST /subjects/file", &other), error(40403));
+    let ambiguous = descriptor(
+        &mut it,
+        "nested",
+        "message A { map<int32, bool> a = 1; message B {} }",
+    );
+    assert_eq!(it.send("POST /subjects/nested", &ambiguous), error(40403));
+    assert_eq!(
+        it.send("POST /subjects/nested?normalize=true", &ambiguous)["version"],
+        1
+    );
 }
 
 #[test]
@@ -62,6 +72,20 @@ fn an_empty_member_of_a_contract_equals_an_absent_one() {
     ] {
         assert_eq!(it.send("POST /subjects/s", &other), error(40403));
     }
+}
+
+#[test]
+fn each_stored_spelling_of_a_contract_keeps_its_id() {
+    let mut it = Fixture::default();
+    let bodies = [json!({}), json!({"sensitive": []})].map(|it| with(schema(1), "metadata", it));
+    it.send("PUT /mode", &json!({"mode": "IMPORT"}));
+    for (id, body) in (1..).zip(&bodies) {
+        it.register("s", &with(body.clone(), "id", json!(id)));
+    }
+    assert_eq!(
+        bodies.map(|body| it.register("s", &body)),
+        [json!([1, 1]), json!([2, 2])]
+    );
 }
 
 #[test]

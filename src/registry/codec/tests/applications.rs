@@ -84,6 +84,21 @@ fn a_json_schema_without_a_draft_is_checked_with_both_defaults() {
     encode(&ecma, r#""a[""#).unwrap_err();
 }
 
+#[test]
+fn a_format_restricts_only_new_records() {
+    let either = codec(
+        Json,
+        r#"{"oneOf":[{"format":"date"},{"format":"date-time"},{"format":"uuid"}]}"#,
+    );
+    for json in [r#""2026-01-31""#, r#""2026-01-31T09:30:00+01:00""#] {
+        assert_eq!(round_trip(&either, json), json);
+    }
+    for json in [r#""01-02-26""#, r#""2026-01-31 09:30:00Z""#, r#""test-1""#] {
+        encode(&either, json).expect_err(json);
+        assert_eq!(either.decode(None, json.as_bytes()).unwrap(), json);
+    }
+}
+
 const LETTER: &str = r#"syntax = "proto3"; import "confluent/type/decimal.proto";
     message Letter { string to = 1; int32 pages = 2; repeated Stamp stamps = 3; }
     message Stamp { int64 cents = 1; confluent.type.Decimal grams = 2; }"#;

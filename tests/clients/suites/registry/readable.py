@@ -191,6 +191,9 @@ def editing(node: Node) -> None:
 
     pathlib.Path("sample.json").write_text('{"id": 7}')
     has(node.milena("schemas", "register", "sample.json").stderr, "looks like a sample record")
+    has(node.page("/schema", subject="sample"), "looks like a sample record")
+    pathlib.Path("loose.avsc").write_text('{"type":"record","name":"R","fields":[{"name":"a","type":"string","default":null}]}')
+    has(node.milena("schemas", "register", "loose.avsc").stderr, "R.a: the default null does not match")
     node.milena("schemas", "config", "sample", "--policy", "lenient")
     has(node.milena("schemas", "config", "sample").stdout, "compatibilityPolicy=LENIENT")
     node.call("PUT /mode?force=true", {"mode": "IMPORT"})
