@@ -1,4 +1,7 @@
 //! `milena broker-api-versions`, the equivalent of `kafka-broker-api-versions.sh`.
+//!
+//! Like that tool, it succeeds if any broker responds. Containers use it as a health check, and often
+//! cannot reach the addresses that their peers advertise.
 
 use std::process::ExitCode;
 
@@ -6,7 +9,11 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use super::session::{self, SessionArguments};
+use super::warn;
 use milena_client::{ApiVersion, Node};
+
+/// Health checks allow about ten seconds.
+const TIMEOUT_MS: u32 = 4_000;
 
 /// The arguments of `milena broker-api-versions`.
 #[derive(Debug, Args)]
@@ -17,9 +24,11 @@ pub(super) struct ApiVersionsArguments {
 
 /// Runs `milena broker-api-versions`.
 pub(super) fn run(arguments: &ApiVersionsArguments) -> ExitCode {
-    session::run(&arguments.session, &[], async |session| {
+    let timeout = [("default.api.timeout.ms", TIMEOUT_MS.to_string())];
+    session::run(&arguments.session, &timeout, async |session| {
         let nodes = session.admin.describe_cluster(false).await?.nodes;
         let mut known = session.admin.api_versions().await?;
+        let has_response = known.values().any(Result::is_ok);
         let mut text = String::new();
         let mut json = Vec::new();
         for node in nodes {
@@ -28,6 +37,7 @@ pub(super) fn run(arguments: &ApiVersionsArguments) -> ExitCode {
                     text.push_str(&lines(&node, &known));
                     json.push(to_json(&node, &known));
                 }
+                Some(Err(error)) if has_response => warn(&format!("broker {}: {error}", node.id)),
                 Some(Err(error)) => session.failed(format!("broker {}", node.id), &error),
                 None => {}
             }

@@ -13,8 +13,9 @@ use std::path::{Path, PathBuf};
 
 pub(super) use self::topics::InitialTopics;
 use self::volumes::Volumes;
+use crate::expected_peers::is_later_id;
 use milena_config::variables::{self, Variable};
-use milena_config::{Notice, ServerConfig};
+use milena_config::{Notice, Place, ServerConfig};
 use milena_security::sasl::JaasFile;
 use milena_server::broker::Environment;
 
@@ -92,8 +93,12 @@ impl Image {
             secrets::variables(&given)?
         };
         variables.extend(bitnami::controller_mechanism(self, &given));
+        variables.extend(self.named_listeners());
         variables.extend(given);
         let mut defaults = variables::defaults(self.0.clone());
+        if self.has_peers_at_its_port() {
+            defaults.retain(|it| it.key != ADVERTISED);
+        }
         let volume = Volumes::of(self).and_then(|it| it.choose());
         let implied = self.addresses().into_iter().chain(volume);
         for default in implied.chain(bitnami::defaults(self, &variables)?) {
@@ -127,6 +132,63 @@ impl Image {
         listeners.into_iter().chain(advertised).collect()
     }
 
+    /// Advertises the given listeners with the host name of Kafka 2's key.
+    fn named_listeners(&self) -> Option<Variable> {
+        let host = self
+            .kafka("ADVERTISED_HOST_NAME")
+            .filter(|_| self.kafka("ADVERTISED_LISTENERS").is_none())?;
+        let controllers = self
+            .kafka("CONTROLLER_LISTENER_NAMES")
+            .unwrap_or("CONTROLLER");
+        let addresses = self.kafka("LISTENERS")?.split(',').filter_map(|listener| {
+            let (name, address) = listener.trim().split_once("://")?;
+            let port = self
+                .kafka("ADVERTISED_PORT")
+                .filter(|_| name == "PLAINTEXT");
+            let port = port.or(address.rsplit(':').next())?;
+            controllers
+                .split(',')
+                .all(|it| it.trim() != name)
+                .then(|| format!("{name}://{host}:{port}"))
+        });
+        Some(variable(
+            "KAFKA_ADVERTISED_HOST_NAME",
+            ADVERTISED,
+            Vec::from_iter(addresses).join(","),
+        ))
+    }
+
+    /// Whether several voters are brokers too, which cannot all be at `localhost:9092`.
+    fn has_peers_at_its_port(&self) -> bool {
+        self.kafka("CONTROLLER_QUORUM_VOTERS")
+            .is_some_and(|it| it.contains(','))
+            && self
+                .kafka("PROCESS_ROLES")
+                .is_none_or(|it| it.contains("controller"))
+    }
+
+    /// Returns the prefix of the variable that names ZooKeeper. Debezium's image has none.
+    pub(super) fn zookeeper_prefix(&self) -> Option<&'static str> {
+        let is_used = |prefix: &&str| self.get(&format!("{prefix}ZOOKEEPER_CONNECT")).is_some();
+        ["KAFKA_CFG_", "KAFKA_", ""].into_iter().find(is_used)
+    }
+
+    /// Returns a sign of peers in the variables that are no keys.
+    pub(super) fn sign_of_peers(&self) -> Result<Option<String>, String> {
+        let replicas = self.topics()?.replicas_max();
+        let id = self
+            .get("BROKER_ID")
+            .filter(|it| it.parse().is_ok_and(is_later_id));
+        let of_topics = (replicas > 1).then(|| format!("a topic with {replicas} replicas"));
+        Ok(of_topics.or(id.map(|it| format!("BROKER_ID={it}"))))
+    }
+
+    /// Returns whether `KAFKA_OPTS` names the JAAS file that Bitnami's image would have generated.
+    pub(super) fn expects_generated_jaas_file(&self) -> bool {
+        const PATH: &str = "/opt/bitnami/kafka/config/kafka_jaas.conf";
+        self.get("KAFKA_OPTS").is_some_and(|it| it.contains(PATH)) && !Path::new(PATH).exists()
+    }
+
     /// Rejects the variables with which other images run a command to find a setting.
     fn reject_commands(&self) -> Result<(), String> {
         for (command, instead) in [
@@ -147,9 +209,21 @@ impl Image {
         Ok(())
     }
 
-    /// Returns warnings about volumes that the configuration does not use.
+    /// Returns warnings about unused volumes, and about a default that the replaced image lacks.
     pub(super) fn notices(&self, config: &ServerConfig) -> Vec<Notice> {
-        Volumes::of(self).map_or(Vec::new(), |it| it.warnings(&config.log_dirs))
+        let mut notices = Volumes::of(self).map_or(Vec::new(), |it| it.warnings(&config.log_dirs));
+        let is_default = config.values.get_set(ADVERTISED).is_some_and(
+            |it| matches!(&it.place, Place::File(name, 0) if name.starts_with("MILENA_DEFAULT_")),
+        );
+        let is_other_image = self
+            .0
+            .keys()
+            .any(|it| it.starts_with("KAFKA_CFG_") || it == "ZOOKEEPER_CONNECT");
+        if is_default && is_other_image {
+            let message = "clients in other containers cannot use this broker, because it advertises localhost; for them, set KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://SERVICE:9092";
+            notices.push(Notice::Warned(message.to_owned()));
+        }
+        notices
     }
 
     /// Returns the topics of `KAFKA_CREATE_TOPICS`.

@@ -3,7 +3,7 @@
 //! Brokers with `zookeeper.connect` find each other only through ZooKeeper, so each would form a
 //! cluster of its own, and all would seem healthy. A node that already has data always starts.
 
-use milena_config::{Place, ServerConfig};
+use milena_config::{Notice, Place, ServerConfig};
 use milena_storage::log_dir::META_PROPERTIES;
 
 const OFFSETS_REPLICAS: &str = "offsets.topic.replication.factor";
@@ -15,27 +15,36 @@ const REPLICA_KEYS: [&str; 5] = [
     "transaction.state.log.replication.factor",
 ];
 
-/// Checks a configuration that has `zookeeper.connect`. `topic_replicas` is the largest replication
-/// factor of the topics that it creates.
+/// A port that no listener of the usual set-ups has.
+const CONTROLLER_PORT: u16 = 9199;
+
+/// Checks a configuration that has `zookeeper.connect`, and warns if the broker runs alone.
+/// `other_evidence` is from outside the configuration, and `prefix` is that of the variable with the key.
 pub(super) fn check(
     config: &ServerConfig,
-    topic_replicas: i16,
-    uses_variables: bool,
-) -> Result<(), String> {
+    other_evidence: Option<String>,
+    prefix: Option<&str>,
+) -> Result<Option<Notice>, String> {
     let is_alone = config.quorum_nodes().is_ok_and(|it| it.names_only_itself());
-    let has_voters = config.values.get_set("controller.quorum.voters").is_some();
+    if !is_alone || config.values.get_set("controller.quorum.voters").is_some() {
+        return Ok(None);
+    }
     let is_new = !config
         .log_dirs
         .absolute_metadata()
         .join(META_PROPERTIES)
         .exists();
-    let of_topics = (topic_replicas > 1).then(|| format!("a topic with {topic_replicas} replicas"));
-    match evidence(config).or(of_topics) {
-        Some(evidence) if is_alone && !has_voters && is_new => {
-            Err(advice(config, &evidence, uses_variables))
-        }
-        _ => Ok(()),
+    match evidence(config).or(other_evidence) {
+        Some(evidence) if is_new => Err(advice(config, &evidence, prefix)),
+        _ => Ok(Some(Notice::Warned(
+            "this broker is a cluster of its own; if other brokers use the same ZooKeeper, give all of them controller.quorum.voters".to_owned(),
+        ))),
     }
+}
+
+/// Whether an id is like that of the second or a later one of several brokers, as 2 and 1003 are.
+pub(super) fn is_later_id(id: i32) -> bool {
+    (2..=9).contains(&(id % 100))
 }
 
 /// Returns a setting that a broker without peers would not have.
@@ -59,30 +68,33 @@ fn evidence(config: &ServerConfig) -> Option<String> {
     let is_example = id == 2
         && count(OFFSETS_REPLICAS) == Some(1)
         && addresses.all(|it| it.port % 10_000 == 9092);
-    ((2..=9).contains(&id) && !is_example).then(|| format!("the broker id {id}"))
+    (is_later_id(id) && !is_example).then(|| format!("the broker id {id}"))
 }
 
-/// Whether a host is named like the second or a later one of several, as in `kafka-2`.
+/// Whether a host is named like the second or a later one of several, as `kafka-2` and `broker-b` are.
 fn is_numbered(host: &str) -> bool {
     let label = host.split('.').next().unwrap_or(host);
-    label
-        .strip_suffix(|it| matches!(it, '2'..='9'))
-        .is_some_and(|stem| {
-            let stem = stem
-                .strip_suffix('0')
-                .unwrap_or(stem)
-                .trim_end_matches(['-', '_']);
-            stem.ends_with("kafka") || stem.ends_with("broker")
-        })
+    let split = label.rsplit_once("kafka").or(label.rsplit_once("broker"));
+    split.is_some_and(|(_, suffix)| {
+        matches!(suffix.as_bytes(), [b'-' | b'_', b'b'..=b'f'])
+            || suffix
+                .trim_start_matches(['-', '_'])
+                .parse()
+                .is_ok_and(is_later_id)
+    })
 }
 
-fn advice(config: &ServerConfig, evidence: &str, uses_variables: bool) -> String {
+fn advice(config: &ServerConfig, evidence: &str, prefix: Option<&str>) -> String {
+    let spell = |prefix: Option<&str>, key: &str| {
+        prefix.map_or(key.to_owned(), |it| {
+            format!("{it}{}", key.replace('.', "_").to_uppercase())
+        })
+    };
     let name = |key: &str| {
-        if uses_variables {
-            format!("KAFKA_{}", key.replace('.', "_").to_uppercase())
-        } else {
-            key.to_owned()
-        }
+        spell(
+            prefix.map(|it| if it.is_empty() { "KAFKA_" } else { it }),
+            key,
+        )
     };
     let open = &config.listeners.open;
     let listeners: String = open.iter().map(|it| format!("{it},")).collect();
@@ -90,14 +102,20 @@ fn advice(config: &ServerConfig, evidence: &str, uses_variables: bool) -> String
         .iter()
         .map(|it| format!("{}:{},", it.name, it.protocol.name()))
         .collect();
-    let zookeeper = name("zookeeper.connect");
+    let zookeeper = spell(prefix, "zookeeper.connect");
+    let roles = name("process.roles");
     let settings = [
         ("node.id", config.node.id.to_string()),
         (
             "controller.quorum.voters",
-            "1@HOST-1:9099,2@HOST-2:9099,3@HOST-3:9099".to_owned(),
+            [1, 2, 3]
+                .map(|it| format!("{it}@HOST-{it}:{CONTROLLER_PORT}"))
+                .join(","),
         ),
-        ("listeners", format!("{listeners}CONTROLLER://:9099")),
+        (
+            "listeners",
+            format!("{listeners}CONTROLLER://:{CONTROLLER_PORT}"),
+        ),
         (
             "listener.security.protocol.map",
             format!("{protocols}CONTROLLER:PLAINTEXT"),
@@ -108,7 +126,7 @@ fn advice(config: &ServerConfig, evidence: &str, uses_variables: bool) -> String
         .map(|(key, value)| format!("\n  {}={value}", name(key)))
         .collect();
     format!(
-        "{zookeeper} and {evidence} suggest that this broker has peers, but Milena does not use ZooKeeper, so each would form its own cluster. If it is the only broker, remove {zookeeper}. Otherwise set these on every broker, with the ids and host names of your brokers:{settings}"
+        "{zookeeper} and {evidence} suggest that this broker has peers, but Milena does not use ZooKeeper, so each would form its own cluster. If it is the only broker, remove {zookeeper}. Otherwise set these on every broker, with the ids and host names of up to three brokers as the voters, and {roles}=broker on the others:{settings}"
     )
 }
 
@@ -136,6 +154,12 @@ mod tests {
             (
                 &format!("{example}kafka-2:9092"),
                 Some("the host name kafka-2"),
+            ),
+            ("broker.id=1002", Some("the broker id 1002")),
+            ("advertised.listeners=PLAINTEXT://kafka-a:9092", None),
+            (
+                "advertised.listeners=PLAINTEXT://kafka-b:9092",
+                Some("the host name kafka-b"),
             ),
             ("broker.id=3", Some("the broker id 3")),
             (

@@ -157,11 +157,10 @@ async fn serve(
     let started = tokio::select! {
         started = Broker::start(config.clone(), environment) => started,
         never = manager.report_awaited_nodes(&problems) => match never {},
-        (name, status) = signals.next() => {
+        (name, status) = next_stop(&mut signals, &manager) => {
             log::warn!("received {name} before the broker was ready; exiting immediately");
             // A service manager takes any other status for a failure of the unit.
-            let is_stop = manager.is_present() && name != HANGUP;
-            return ExitCode::from(if is_stop { 0 } else { status });
+            return ExitCode::from(if manager.is_present() { 0 } else { status });
         }
     };
     let broker = match started {
@@ -193,6 +192,19 @@ async fn serve(
     };
     manager.stopping();
     stop(broker, signals, name).await
+}
+
+/// Waits for a signal that stops a starting broker. A service manager's reload does not.
+async fn next_stop(signals: &mut StopSignals, manager: &ServiceManager) -> (&'static str, u8) {
+    loop {
+        let (name, status) = signals.next().await;
+        if name != HANGUP || !manager.is_present() {
+            return (name, status);
+        }
+        log::warn!("the configuration is not reloaded while the broker starts; restart it instead");
+        manager.reloading();
+        manager.ready("the broker is still starting");
+    }
 }
 
 /// Logs and prints that the broker is ready.

@@ -57,10 +57,13 @@ impl SourceArguments {
         };
         let image = self.image();
         let settings = image.settings()?;
+        let is_generated = image.expects_generated_jaas_file() && settings.jaas_file.is_some();
         let process = ProcessSettings {
             variables: &settings.variables,
             defaults: &settings.defaults,
-            jaas_file: java_options::jaas_file().or(settings.jaas_file),
+            jaas_file: java_options::jaas_file()
+                .filter(|_| !is_generated)
+                .or(settings.jaas_file),
         };
         let mut config =
             ServerConfig::load_for_process(sources, &process).map_err(|error| error.to_string())?;
@@ -71,14 +74,15 @@ impl SourceArguments {
                 "{name} contains no broker configuration keys; pass a server.properties file, or no file for the defaults"
             ));
         }
-        let replicas = image.topics()?.replicas_max();
-        let has_variable = image.kafka("ZOOKEEPER_CONNECT").is_some();
-        if has_variable
+        let sign = image.sign_of_peers()?;
+        let prefix = image.zookeeper_prefix();
+        if prefix.is_some()
             || self
                 .written_value(&["zookeeper.connect"], Path::new(""))
                 .is_some()
         {
-            expected_peers::check(&config, replicas, has_variable)?;
+            let notice = expected_peers::check(&config, sign, prefix)?;
+            config.notices.extend(notice);
         }
         if !self.reads_variables() {
             config

@@ -362,6 +362,7 @@ def subchart(workers: Workers) -> None:
         run(HELM, "upgrade", *options, "--set=milena.enabled=true")
         settle()
         assert read(BOOTSTRAP) == ["dear"]
+        contains(run(HELM, "upgrade", *options, "--set=milena.fullnameOverride=other", status=1).text, "cannot rename milena")
     with check("a new subchart leaves the release's name to its parent"):
         objects = run(HELM, "template", "shop", *options[1:], "--set=milena.enabled=true").stdout
         assert "\n  name: shop-milena\n" in objects and "\n  name: shop\n" not in objects, objects

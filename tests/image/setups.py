@@ -43,7 +43,7 @@ def login(mechanism: str, user: str, password: str) -> list[str]:
 def volumes(engine: Engine) -> None:
     """a replaced container keeps its records on the volume of each common image"""
     targets = ["/var/lib/kafka/data", "/bitnami", "/bitnami/kafka", "/bitnami/kafka/data", "/kafka", "/kafka/data",
-               "/tmp/kraft-combined-logs", "/tmp/kafka-logs"]
+               "/tmp/kraft-combined-logs", "/tmp/kafka-logs", "/tmp"]
     for number, target in enumerate(targets):
         for step in (write, read):
             broker = Container(engine, "kafka", {}, [f"data-{number}:{target}"]).start().ready()
@@ -95,7 +95,7 @@ def zookeeper(engine: Engine) -> None:
     nodes = []
     for node in (1, 2, 3):
         variables = settings(zookeeper_connect="zookeeper:2181", broker_id=node, create_topics="letters:1:3",
-                             advertised_listeners=f"PLAINTEXT://kafka-{node}:9092")
+                             advertised_host_name=f"kafka-{node}")
         refused = Container(engine, f"kafka-{node}", variables).start()
         advice = dict(re.findall(r"^\t(KAFKA_\w+)=(.*)", refused.failure().replace("HOST-", "kafka-"), re.MULTILINE))
         refused.remove()
@@ -104,6 +104,21 @@ def zookeeper(engine: Engine) -> None:
         container.start()
     wait_until("the topic has three replicas", lambda: re.search(r"isrs: \d,\d,\d", run("kcat", "-bkafka-1", "-L", status=None).stdout))
     round_trip(nodes[2].ready())
+
+
+def addresses(engine: Engine) -> None:
+    """voters without advertised listeners use their host names, and a health check passes although it cannot reach the peers"""
+    def cluster(advertised: Callable[[int], dict[str, str]]) -> list[Container]:
+        common = settings(listeners="PLAINTEXT://:9092,CONTROLLER://:9093", controller_quorum_voters="0@n0:9093,1@n1:9093,2@n2:9093")
+        nodes = [Container(engine, f"n{node}", common | settings(node_id=node) | advertised(node)).start() for node in range(3)]
+        return [container.ready() for container in nodes]
+
+    cluster(lambda _: {})
+    wait_until("all brokers are listed", lambda: all(f"at n{node}:9092" in run("kcat", "-bn0", "-L").stdout for node in range(3)))
+    engine.remove_all()
+    first, *_ = cluster(lambda node: settings(advertised_listeners=f"PLAINTEXT://localhost:{9092 + 100 * node}"))
+    check = ["kafka-broker-api-versions", "--bootstrap-server", "localhost:9092"]
+    wait_until("the check names an unreachable peer", lambda: "broker 2" in first.execute(*check).stderr)
 
 
 def bitnami_logins(engine: Engine) -> None:
@@ -190,8 +205,8 @@ def own_compose_files(engine: Engine) -> None:
 
 
 def main() -> None:
-    known: list[Callable[[Engine], None]] = [volumes, unused_volumes, users, health_checks, zookeeper, bitnami_logins, bitnami_certificates,
-                                             testcontainers, own_compose_files]
+    known: list[Callable[[Engine], None]] = [volumes, unused_volumes, users, health_checks, zookeeper, addresses, bitnami_logins,
+                                             bitnami_certificates, testcontainers, own_compose_files]
     setups = {setup.__name__: setup for setup in known}
     names = sys.argv[2:] or list(setups)
     if os.getpid() != 1 or len(sys.argv) < 2 or not set(names) <= setups.keys():

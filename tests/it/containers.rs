@@ -165,7 +165,12 @@ fn a_directory_with_a_nodes_data_stays_the_default() {
 #[test]
 fn a_new_broker_that_expects_peers_in_zookeeper_is_refused() {
     let single = "KAFKA_ZOOKEEPER_CONNECT=zoo:2181 KAFKA_AUTHORIZER_CLASS_NAME=kafka.security.authorizer.AclAuthorizer";
-    check(single).expect(0, &[]);
+    check(single).expect(0, &["a cluster of its own"]);
+    check("KAFKA_CFG_ZOOKEEPER_CONNECT=zoo:2181").expect(0, &["other containers cannot use"]);
+    check("KAFKA_CFG_ZOOKEEPER_CONNECT=zoo:2181 KAFKA_CFG_BROKER_ID=102")
+        .expect(1, &["KAFKA_CFG_LISTENERS="]);
+    check("ZOOKEEPER_CONNECT=zoo:2181 BROKER_ID=2")
+        .expect(1, &["remove ZOOKEEPER_CONNECT", "KAFKA_LISTENERS="]);
     check(&format!("{single} KAFKA_CREATE_TOPICS=a:1:2")).expect(1, &["a topic with 2 replicas"]);
     let workspace = image(&format!("{single} KAFKA_BROKER_ID=3"));
     let advice = [
@@ -193,6 +198,8 @@ fn the_address_keys_of_kafka_2_become_listeners() {
             ],
         )
         .without("warning");
+    check("KAFKA_ADVERTISED_HOST_NAME=kafka KAFKA_LISTENERS=PLAINTEXT://:9094")
+        .expect(0, &["advertised.listeners = PLAINTEXT://kafka:9094"]);
     check("HOSTNAME_COMMAND=hostname").expect(1, &["put its result in KAFKA_ADVERTISED_LISTENERS"]);
     check("KAFKA_CREATE_TOPICS=orders:many").expect(1, &["NAME:PARTITIONS:REPLICAS"]);
 }

@@ -112,7 +112,7 @@ pub enum DirectoryRefused {
     },
     /// The directory cannot be read or written.
     #[error(
-        "a log directory cannot be used: {0}; point `log.dirs` at a directory this broker may make and write to"
+        "a log directory cannot be used: {0}; let the broker's user write there (in the container image, chown it to 1000), or change `log.dirs`"
     )]
     Storage(#[from] StorageError),
 }

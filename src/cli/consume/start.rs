@@ -33,6 +33,7 @@ impl ConsumeArguments {
                 "end" | "newest" | "latest" => self.offset = Some("latest".to_owned()),
                 "stored" => {}
                 start => match start.split_once('@').unwrap_or(("none", start)) {
+                    ("" | "s", "0") => self.from_beginning = true,
                     ("" | "s", text) => self.since = Some(time(text)?),
                     ("e", text) => self.until = Some(Some(time(text)?)),
                     _ if start.starts_with('-') => {

@@ -38,7 +38,10 @@ impl Mount {
             name.is_some_and(|it| it.len() == 64 && it.bytes().all(|it| it.is_ascii_hexdigit()));
         Some(Mount {
             point: point.replace("\\040", " ").into(),
-            is_lasting: point != "/" && options.starts_with("rw") && !is_anonymous,
+            is_lasting: point != "/"
+                && options.starts_with("rw")
+                && !is_anonymous
+                && !line.contains(" - tmpfs "),
         })
     }
 
@@ -79,12 +82,12 @@ impl Volumes {
     /// Returns the default of `log.dirs`, if a candidate has data or is on a volume.
     pub(super) fn choose(&self) -> Option<Variable> {
         let rank = |path: &&PathBuf| {
-            // The image's own /tmp is often a tmpfs.
-            let volume = self.volume_of(path).filter(|it| *it != "/tmp");
-            (path.join(QUORUM_DIRECTORY).is_dir(), volume.is_some())
+            // A volume at /tmp is often only scratch space.
+            let volume = self.volume_of(path).map(|it| it != "/tmp");
+            (path.join(QUORUM_DIRECTORY).is_dir(), volume)
         };
         let best = self.candidates.iter().rev().max_by_key(rank)?;
-        (rank(&best) != (false, false))
+        (rank(&best) != (false, None))
             .then(|| variable("the volume", "log.dirs", best.to_string_lossy()))
     }
 

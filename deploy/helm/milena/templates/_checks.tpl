@@ -90,6 +90,16 @@
   {{- end }}
 {{- end }}
 
+{{- /* Another name would mean new claims, and so an empty cluster. */}}
+{{- if and .Values.fullnameOverride (not (lookup "apps/v1" "StatefulSet" $namespace $name)) }}
+  {{- range list .Release.Name (printf "%s-%s" .Release.Name (lower .Chart.Name)) }}
+    {{- $metadata := get (lookup "apps/v1" "StatefulSet" $namespace .) "metadata" | default dict }}
+    {{- if and (eq (dig "labels" "app.kubernetes.io/name" "" $metadata) "milena") (eq (dig "annotations" "meta.helm.sh/release-name" "" $metadata) $.Release.Name) }}
+      {{- fail (printf "fullnameOverride cannot rename %s, because its volumes have that name" .) }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+
 {{- with lookup "apps/v1" "StatefulSet" $namespace $name }}
   {{- $claim := first .spec.volumeClaimTemplates }}
   {{- $protocol := include "milena.protocol" $ }}

@@ -10,7 +10,7 @@ min.insync.replicas: {{ min .Values.nodes 2 }}
 {{- if .Values.racks }}
 replica.selector.class: org.apache.kafka.common.replica.RackAwareReplicaSelector
 {{- end }}
-{{- if and (dig "requests" "memory" "" (.Values.resources | default dict)) (not (dig "limits" "memory" "" .Values.resources)) }}
+{{- if and ((.Values.resources).requests).memory (not ((.Values.resources).limits).memory) }}
 milena.memory.bytes: $(MEMORY_REQUEST)
 {{- end }}
 {{- if .Values.tls.secret }}

@@ -49,7 +49,7 @@ spec:
       {{- if .Values.separateWorkers }}
         {{- $kind := "requiredDuringSchedulingIgnoredDuringExecution" }}
         {{- $pods := dict "matchLabels" (include "milena.selector" . | fromYaml) }}
-        {{- $terms := append (dig "podAntiAffinity" $kind list $affinity) (dict "topologyKey" "kubernetes.io/hostname" "labelSelector" $pods) }}
+        {{- $terms := append (get ($affinity.podAntiAffinity | default dict) $kind | default list) (dict "topologyKey" "kubernetes.io/hostname" "labelSelector" $pods) }}
         {{- $affinity = mergeOverwrite $affinity (dict "podAntiAffinity" (dict $kind $terms)) }}
       {{- end }}
       {{- with $affinity }}
