@@ -39,13 +39,12 @@ pub fn adopt(
             continue;
         };
         // A log that starts at 0 has no entry, so after a crash that is a DeleteRecords.
-        if (was_clean || first > Offset::ZERO) && differ_by_one_bit(first, *start) {
+        if was_clean || (first > Offset::ZERO && differ_by_one_bit(first, *start)) {
             log::warn!(
-                "{name} starts at offset {first}, because the {start} in {LOG_START_CHECKPOINT} may be a flipped bit; if records were deleted up to there, delete them again"
+                "{name} starts at offset {first}, because the {start} in {LOG_START_CHECKPOINT} may be damage; if records were deleted up to there, delete them again"
             );
             *start = first;
         } else {
-            // A flipped bit in a name gives the offset to another partition.
             let records = Truncated {
                 partition: name.clone(),
                 offsets: first..*start,
@@ -104,7 +103,7 @@ fn save(
         }
     }
     log::warn!(
-        "{} starts at offset {}, which cannot be verified because {LOG_START_CHECKPOINT} has no checksum; the earlier records are saved in {}",
+        "{} starts at offset {}, which cannot be verified after a crash because {LOG_START_CHECKPOINT} has no checksum; the earlier records are saved in {}",
         records.partition,
         records.offsets.end,
         target.display()
@@ -149,17 +148,8 @@ mod tests {
     }
 
     #[test]
-    fn a_flipped_bit_is_undone_after_a_clean_shutdown() {
-        assert_eq!(starts(&written_without_checksums(), true), [100, 700, 0]);
-    }
-
-    #[test]
-    fn an_offset_of_another_partition_deletes_no_record_after_a_clean_shutdown() {
-        let disk = written_without_checksums();
-        starts(&disk, true);
-        let saved = truncated::list(&disk, Path::new(DIRECTORY)).unwrap();
-        assert_eq!(saved.len(), 1);
-        assert_eq!(saved[0].offsets, Offset(100)..Offset(700));
+    fn the_leader_epochs_decide_after_a_clean_shutdown() {
+        assert_eq!(starts(&written_without_checksums(), true), [100, 100, 0]);
     }
 
     #[test]
