@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 
 pub(super) use self::topics::InitialTopics;
 use self::volumes::Volumes;
-use crate::expected_peers::is_later_id;
+use crate::expected_peers::{VariableNames, is_later_id};
 use milena_config::variables::{self, Variable};
 use milena_config::{Notice, Place, ServerConfig};
 use milena_security::sasl::JaasFile;
@@ -167,10 +167,25 @@ impl Image {
                 .is_none_or(|it| it.contains("controller"))
     }
 
-    /// Returns the prefix of the variable that names ZooKeeper. Debezium's image has none.
-    pub(super) fn zookeeper_prefix(&self) -> Option<&'static str> {
-        let is_used = |prefix: &&str| self.get(&format!("{prefix}ZOOKEEPER_CONNECT")).is_some();
-        ["KAFKA_CFG_", "KAFKA_", ""].into_iter().find(is_used)
+    /// Returns how the variables are named, if one names ZooKeeper. Debezium's have no prefix.
+    pub(super) fn zookeeper_variables(&self) -> Option<VariableNames> {
+        let names = [
+            "KAFKA_CFG_ZOOKEEPER_CONNECT",
+            "KAFKA_ZOOKEEPER_CONNECT",
+            "ZOOKEEPER_CONNECT",
+        ];
+        Some(VariableNames {
+            zookeeper: names.into_iter().find(|it| self.get(it).is_some())?,
+            prefix: if self.is_bitnami() {
+                "KAFKA_CFG_"
+            } else {
+                "KAFKA_"
+            },
+        })
+    }
+
+    fn is_bitnami(&self) -> bool {
+        self.0.keys().any(|it| it.starts_with("KAFKA_CFG_"))
     }
 
     /// Returns a sign of peers in the variables that are no keys.
@@ -215,10 +230,7 @@ impl Image {
         let is_default = config.values.get_set(ADVERTISED).is_some_and(
             |it| matches!(&it.place, Place::File(name, 0) if name.starts_with("MILENA_DEFAULT_")),
         );
-        let is_other_image = self
-            .0
-            .keys()
-            .any(|it| it.starts_with("KAFKA_CFG_") || it == "ZOOKEEPER_CONNECT");
+        let is_other_image = self.is_bitnami() || self.get("ZOOKEEPER_CONNECT").is_some();
         if is_default && is_other_image {
             let message = "clients in other containers cannot use this broker, because it advertises localhost; for them, set KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://SERVICE:9092";
             notices.push(Notice::Warned(message.to_owned()));

@@ -18,12 +18,20 @@ const REPLICA_KEYS: [&str; 5] = [
 /// A port that no listener of the usual set-ups has.
 const CONTROLLER_PORT: u16 = 9199;
 
+/// The names of a configuration that is in variables.
+#[derive(Clone, Copy)]
+pub(super) struct VariableNames {
+    pub(super) zookeeper: &'static str,
+    /// The prefix that takes precedence over the others in use.
+    pub(super) prefix: &'static str,
+}
+
 /// Checks a configuration that has `zookeeper.connect`, and warns if the broker runs alone.
-/// `other_evidence` is from outside the configuration, and `prefix` is that of the variable with the key.
+/// `other_evidence` is from outside the configuration.
 pub(super) fn check(
     config: &ServerConfig,
     other_evidence: Option<String>,
-    prefix: Option<&str>,
+    names: Option<VariableNames>,
 ) -> Result<Option<Notice>, String> {
     let is_alone = config.quorum_nodes().is_ok_and(|it| it.names_only_itself());
     if !is_alone || config.values.get_set("controller.quorum.voters").is_some() {
@@ -35,7 +43,7 @@ pub(super) fn check(
         .join(META_PROPERTIES)
         .exists();
     match evidence(config).or(other_evidence) {
-        Some(evidence) if is_new => Err(advice(config, &evidence, prefix)),
+        Some(evidence) if is_new => Err(advice(config, &evidence, names)),
         _ => Ok(Some(Notice::Warned(
             "this broker is a cluster of its own; if other brokers use the same ZooKeeper, give all of them controller.quorum.voters".to_owned(),
         ))),
@@ -84,17 +92,11 @@ fn is_numbered(host: &str) -> bool {
     })
 }
 
-fn advice(config: &ServerConfig, evidence: &str, prefix: Option<&str>) -> String {
-    let spell = |prefix: Option<&str>, key: &str| {
-        prefix.map_or(key.to_owned(), |it| {
-            format!("{it}{}", key.replace('.', "_").to_uppercase())
-        })
-    };
+fn advice(config: &ServerConfig, evidence: &str, names: Option<VariableNames>) -> String {
     let name = |key: &str| {
-        spell(
-            prefix.map(|it| if it.is_empty() { "KAFKA_" } else { it }),
-            key,
-        )
+        names.map_or(key.to_owned(), |it| {
+            format!("{}{}", it.prefix, key.replace('.', "_").to_uppercase())
+        })
     };
     let open = &config.listeners.open;
     let listeners: String = open.iter().map(|it| format!("{it},")).collect();
@@ -102,7 +104,7 @@ fn advice(config: &ServerConfig, evidence: &str, prefix: Option<&str>) -> String
         .iter()
         .map(|it| format!("{}:{},", it.name, it.protocol.name()))
         .collect();
-    let zookeeper = spell(prefix, "zookeeper.connect");
+    let zookeeper = names.map_or("zookeeper.connect", |it| it.zookeeper);
     let roles = name("process.roles");
     let settings = [
         ("node.id", config.node.id.to_string()),

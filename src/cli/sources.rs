@@ -75,13 +75,13 @@ impl SourceArguments {
             ));
         }
         let sign = image.sign_of_peers()?;
-        let prefix = image.zookeeper_prefix();
-        if prefix.is_some()
+        let names = image.zookeeper_variables();
+        if names.is_some()
             || self
                 .written_value(&["zookeeper.connect"], Path::new(""))
                 .is_some()
         {
-            let notice = expected_peers::check(&config, sign, prefix)?;
+            let notice = expected_peers::check(&config, sign, names)?;
             config.notices.extend(notice);
         }
         if !self.reads_variables() {

@@ -102,7 +102,7 @@ pub(super) fn validate(values: &StaticValues) -> Result<(), ConfigError> {
     }
     if roles.controller && !voters.is_empty() && !voters.contains_key(&own) {
         return reject(format!(
-            "{VOTERS} does not name this node, node.id={own}; add {own}@HOST:PORT to it on every node"
+            "{VOTERS} does not name this node, node.id={own}; add {own}@HOST:PORT to it on every node, or set process.roles=broker"
         ));
     }
     if roles.controller {

@@ -167,7 +167,7 @@ fn a_new_broker_that_expects_peers_in_zookeeper_is_refused() {
     let single = "KAFKA_ZOOKEEPER_CONNECT=zoo:2181 KAFKA_AUTHORIZER_CLASS_NAME=kafka.security.authorizer.AclAuthorizer";
     check(single).expect(0, &["a cluster of its own"]);
     check("KAFKA_CFG_ZOOKEEPER_CONNECT=zoo:2181").expect(0, &["other containers cannot use"]);
-    check("KAFKA_CFG_ZOOKEEPER_CONNECT=zoo:2181 KAFKA_CFG_BROKER_ID=102")
+    check("KAFKA_ZOOKEEPER_CONNECT=zoo:2181 KAFKA_CFG_BROKER_ID=102")
         .expect(1, &["KAFKA_CFG_LISTENERS="]);
     check("ZOOKEEPER_CONNECT=zoo:2181 BROKER_ID=2")
         .expect(1, &["remove ZOOKEEPER_CONNECT", "KAFKA_LISTENERS="]);

@@ -498,7 +498,7 @@ fn impossible_quorum_settings_are_rejected() {
         ],
         expect![[r#"
             controller.quorum.voters lists this node at a:9093, but it has no controller listener; add CONTROLLER://a:9093 to listeners
-            controller.quorum.voters does not name this node, node.id=4; add 4@HOST:PORT to it on every node
+            controller.quorum.voters does not name this node, node.id=4; add 4@HOST:PORT to it on every node, or set process.roles=broker
             controller.quorum.voters names node 1 twice, at a:9093 as well; give each voter its own node.id
             listeners=PLAINTEXT://127.0.0.1:9092 has no controller listener for other nodes to connect to; add CONTROLLER://HOST:9093 to it
             controller.quorum.bootstrap.servers contains a, which is not host:port; correct or remove it

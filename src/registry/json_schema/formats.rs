@@ -1,6 +1,6 @@
 //! The values of `format` that the validators of deserializers commonly enforce.
 
-use std::net::{Ipv4Addr, Ipv6Addr};
+use core::net::{Ipv4Addr, Ipv6Addr};
 
 use chrono::DateTime;
 
