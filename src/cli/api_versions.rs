@@ -13,7 +13,7 @@ use super::warn;
 use milena_client::{ApiVersion, Node};
 
 /// Health checks allow about ten seconds.
-const TIMEOUT_MS: u32 = 4_000;
+const TIMEOUT_MS: &str = "4000";
 
 /// The arguments of `milena broker-api-versions`.
 #[derive(Debug, Args)]
@@ -24,10 +24,10 @@ pub(super) struct ApiVersionsArguments {
 
 /// Runs `milena broker-api-versions`.
 pub(super) fn run(arguments: &ApiVersionsArguments) -> ExitCode {
-    let timeout = [("default.api.timeout.ms", TIMEOUT_MS.to_string())];
-    session::run(&arguments.session, &timeout, async |session| {
+    session::run(&arguments.session, &[], async |session| {
         let nodes = session.admin.describe_cluster(false).await?.nodes;
-        let mut known = session.admin.api_versions().await?;
+        let client = session.client_with_default("default.api.timeout.ms", TIMEOUT_MS)?;
+        let mut known = client.admin()?.api_versions().await?;
         let has_response = known.values().any(Result::is_ok);
         let mut text = String::new();
         let mut json = Vec::new();

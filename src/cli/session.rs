@@ -370,6 +370,17 @@ fn execute(
 }
 
 impl Session {
+    /// Returns another client, with `value` for `key` unless the user has set that.
+    pub(super) fn client_with_default(
+        &self,
+        key: &str,
+        value: &str,
+    ) -> Result<Client, ClientError> {
+        let mut settings = vec![(key, value)];
+        settings.extend(self.settings.iter().map(|(k, v)| (&**k, &**v)));
+        Client::with(&settings)
+    }
+
     /// Turns status 2 into 1 once the command has made progress, because status 2 promises that
     /// nothing was changed.
     fn adjust_status(&self, mut failure: Failure) -> Failure {
