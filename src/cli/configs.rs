@@ -404,7 +404,7 @@ fn changes(arguments: &ConfigsArguments) -> Result<BTreeMap<String, AlterConfigO
     }
     for text in &arguments.add_config {
         for (key, value) in assignments(text)? {
-            let value = super::units::in_base_unit(&key, &value);
+            let value = milena_console::in_base_unit(&key, &value)?;
             changes.insert(key, AlterConfigOp::Set(value));
         }
     }

@@ -64,7 +64,6 @@ mod table;
 mod terminal;
 mod topics;
 mod transactions;
-mod units;
 mod users;
 mod verifiable;
 mod verify_bucket;

@@ -8,11 +8,11 @@ use serde_json::{Value, json};
 
 use super::selection::{missing, select};
 use super::session::{self, Done, Failure, Session, SessionArguments};
-use super::units::in_base_unit;
 use milena_client::{
     AlterConfigOp, ClientError, ConfigEntry, ConfigResource, ConfigResourceType, ConfigSource,
     NewPartitions, NewTopic, PartitionReassignment, TopicDescription, TopicPartitionInfo,
 };
+use milena_console::in_base_unit;
 use milena_wire::CollectTree as _;
 use milena_wire::model::{
     BrokerId, ErrorCode, TopicPartition, has_collision_characters, validate_topic_name,
@@ -141,7 +141,7 @@ impl TopicsArguments {
             })?;
             Ok((
                 key.trim().to_owned(),
-                in_base_unit(key.trim(), value.trim()),
+                in_base_unit(key.trim(), value.trim())?,
             ))
         };
         self.config.iter().map(parse).collect()

@@ -63,6 +63,7 @@ pub use record_filter::ContentFilter;
 #[cfg(feature = "registry")]
 pub use registry::BrokerTransport;
 pub use response::Body;
+pub use units::in_base_unit;
 
 /// The maximum size of a request body.
 pub const REQUEST_BYTES_MAX: usize = 4 << 20;

@@ -146,6 +146,14 @@ pub(crate) fn parse(key: &str, input: &str) -> Result<String> {
     Ok(number.to_string())
 }
 
+/// Converts input with units, for the commands. A value that starts with no number is left to the broker.
+pub fn in_base_unit(key: &str, input: &str) -> std::result::Result<String, String> {
+    if !input.starts_with(|first: char| first.is_ascii_digit()) || measure(key).is_none() {
+        return Ok(input.to_owned());
+    }
+    parse(key, input).map_err(|error| error.to_string())
+}
+
 /// Adds up terms such as `1 day 1.5 h`, each rounded up.
 fn sum(mut text: &str, units: &[Unit]) -> Option<i128> {
     let mut total: i128 = 0;

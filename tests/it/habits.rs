@@ -38,6 +38,8 @@ fn several_topics_are_created_configured_and_deleted_at_once() {
     run("topics create a b c -c retention.ms=7d")
         .expect(0, &["Created topic a.", "Created topic c."]);
     run("topics create c d").expect(1, &["c: ", "Created topic d."]);
+    // It could mean months, and would delete the records after six minutes.
+    run("topics alter a -c retention.ms=6m").expect(1, &["such as 30 min"]);
     run("topics alter a b --config retention.bytes=1GiB -p 2").expect(0, &[]);
     run("topics alter a --config retention.ms=soon -p 3").expect(1, &["soon"]);
     let altered = [
