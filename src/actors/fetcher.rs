@@ -7,6 +7,7 @@
 //! fetcher exists only while it has partitions, so a broker that follows nothing opens no
 //! connection. A fetcher that panics is restarted.
 
+mod actor;
 mod error;
 mod gaps;
 mod lags;
@@ -25,9 +26,13 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 use actix::prelude::*;
 
+pub use self::actor::{Done, FetcherActor, Pending, Stop, Update, Upstream};
+pub use self::error::FollowError;
 pub use self::parts::{CatchUpParts, FetcherCount, FetcherParts, RepairerParts};
 pub use self::repairer::Repairer;
-use self::replica_fetcher::{Change, Follow, Leader, ReplicaFetcher, Stop};
+use self::replica_fetcher::{Change, Follow, Leader, ReplicaFetcher};
+pub use self::requests::{DecodedFetch, bounds, fetch_request};
+pub use self::tasks::FollowedLog;
 use super::partition::host::HostIndex;
 use super::partition::lookup::find;
 use super::partition::messages::PartitionKey;
@@ -41,7 +46,7 @@ use milena_wire::model::{BrokerId, LeaderEpoch};
 type FetcherId = (BrokerId, usize);
 
 struct RunningFetcher {
-    fetcher: Addr<ReplicaFetcher>,
+    fetcher: Addr<FetcherActor<ReplicaFetcher>>,
     partitions: BTreeSet<PartitionKey>,
 }
 
@@ -235,7 +240,7 @@ impl ReplicaFetchers {
             .cloned()
             .unwrap_or(Placement::Here);
         Some(RunningFetcher {
-            fetcher: place.start(move |_| ReplicaFetcher::new(parts, leader, epoch, watch)),
+            fetcher: place.start(move |_| ReplicaFetcher::actor(parts, leader, epoch, watch)),
             partitions: BTreeSet::new(),
         })
     }
@@ -325,7 +330,7 @@ impl ReplicaFetchers {
         if running.partitions.is_empty() {
             return running.fetcher.do_send(Stop);
         }
-        running.fetcher.do_send(change);
+        running.fetcher.do_send(Update(change));
         self.running.insert(id, running);
     }
 }

@@ -97,6 +97,8 @@ pub struct LogActor {
     pub(crate) partition: Option<Recipient<FromLog>>,
     /// The role last set by the partition. Appends are rejected until there is one.
     pub(crate) leadership: Option<Leadership>,
+    /// Whether it leads a mirror partition, and so appends like a follower.
+    is_mirroring: bool,
     pub(crate) switching: Switching,
     pub(crate) device: Arc<Device>,
     pub(crate) config: Arc<LogConfig>,
@@ -143,6 +145,7 @@ impl LogActor {
             gathered_bytes: 0,
             partition: None,
             leadership: None,
+            is_mirroring: false,
             switching: Switching::default(),
             device,
             config,
@@ -615,7 +618,7 @@ impl LogActor {
             role: Role::Leader,
             epoch: append.epoch,
         };
-        if self.leadership == Some(accepted_in) {
+        if self.leadership == Some(accepted_in) && !self.is_mirroring {
             return Some(append);
         }
         let refusal = AppendRefusal::NotLeader;
@@ -720,6 +723,7 @@ impl Handler<ChangeRole> for LogActor {
 
     fn handle(&mut self, ChangeRole(leadership): ChangeRole, ctx: &mut Context<Self>) {
         self.leadership = Some(leadership);
+        self.is_mirroring = false;
         let Leadership { role, epoch } = leadership;
         if role == Role::Leader {
             // Queue this behind the appends that were accepted in the previous epoch.

@@ -21,6 +21,7 @@ pub mod lookup;
 mod machine;
 mod markers;
 pub mod messages;
+pub mod mirror;
 mod missing_segments;
 mod notifications;
 mod offline;
@@ -52,6 +53,7 @@ use self::messages::{
     Append, AppendInfo, AppendReply, DeleteRecords, DeleteRecordsError, GetView,
     HighWatermarkMoved, ListProducers, Listen, PartitionKey, View, WriteError, WriteMarker,
 };
+use self::mirror::Mirrored;
 use self::published_bounds::Publisher;
 use self::replica_watch::ReplicaWatches;
 use self::throttles::Throttles;
@@ -70,6 +72,7 @@ use crate::runtime::panic_watch::PanicWatch;
 use crate::runtime::probe::{self, Event, Point};
 use crate::tiering::Tiering;
 use milena_metadata::Image;
+use milena_metadata::mirrors::MirrorPartition;
 use milena_replication::{
     Assignment, Effect, FetchRefusal, Partition, PartitionConfig, Role, Ticket, WaitingWrite,
     WriteOutcome,
@@ -128,6 +131,8 @@ pub struct PartitionActor {
     tiering: Arc<Tiering>,
     /// `Some` if the topic is tiered, or may still have objects in the store.
     tiered: Option<Box<Tiered>>,
+    /// `Some` in a mirror partition until it is promoted.
+    mirror: Option<Box<Mirrored>>,
     awaited_skip: Option<Box<AwaitedSkip>>,
     /// The partition epoch in which a higher leader epoch was last requested.
     skip_requested_in: Option<i32>,
@@ -193,6 +198,7 @@ impl PartitionActor {
             latest_image: parts.latest_image,
             tiering: parts.tiering,
             tiered: None,
+            mirror: None,
             awaited_skip: None,
             skip_requested_in: None,
             timer: DeadlineTimer::default(),
@@ -249,6 +255,9 @@ impl PartitionActor {
                     }
                 }
                 Effect::Respond(ticket, outcome) => self.complete(ticket, outcome),
+                Effect::MoveLogStart(before) if self.partition.check_leader(None).is_ok() => {
+                    self.follow_source_start(before, ctx);
+                }
                 Effect::MoveLogStart(before) => self.follow_log_start(before),
                 Effect::AlterIsr(change) => {
                     probe::reach(Point::IsrChangeRequested);
@@ -342,6 +351,10 @@ impl Handler<Append> for PartitionActor {
     type Result = ();
 
     fn handle(&mut self, append: Append, ctx: &mut Context<Self>) {
+        if self.mirror.is_some() {
+            self.verifying.note_attempt(&append, self.clock.now());
+            return append.slot.reply(Err(self.mirror_refusal()));
+        }
         match append.transaction.clone() {
             None => self.send_to_log(append),
             Some(transaction) => self.append_in(transaction, append, ctx),
@@ -460,6 +473,13 @@ async fn reply_after_log_start_checkpoint(
 }
 
 impl PartitionActor {
+    /// Credits the followers that have waited at the log end, which is about to advance.
+    fn note_waiting_followers(&mut self) {
+        for (replica, fetched) in self.watches.fetched() {
+            self.partition.handle_follower_waits(replica, fetched);
+        }
+    }
+
     fn appended(&mut self, appended: Appended, ctx: &mut Context<Self>) {
         let ticket = self.next_ticket();
         let Appended {
@@ -475,9 +495,7 @@ impl PartitionActor {
         } = appended;
         info.log_start_offset = self.log_start_for(info.log_start_offset);
         self.bytes_uncommitted = self.bytes_uncommitted.saturating_add(bytes);
-        for (replica, fetched) in self.watches.fetched() {
-            self.partition.handle_follower_waits(replica, fetched);
-        }
+        self.note_waiting_followers();
         let caller = Some(WaitingWrite {
             ticket,
             acks,
@@ -540,6 +558,7 @@ impl Handler<GetView> for PartitionActor {
             leader_epoch: self.partition.leader_epoch(),
             threads: self.threads.clone(),
             gap_guard: self.gap_guard(),
+            is_copy: self.is_copy(),
         }));
     }
 }
@@ -609,6 +628,8 @@ pub struct Reassign {
     pub config: PartitionConfig,
     /// `None` if the partition has never used tiered storage.
     pub tier: Option<Box<TierAssignment>>,
+    /// `None` unless it is a mirror partition that is not promoted.
+    pub mirror: Option<Arc<MirrorPartition>>,
 }
 
 impl Handler<Reassign> for PartitionActor {
@@ -619,7 +640,9 @@ impl Handler<Reassign> for PartitionActor {
             assignment,
             config,
             tier,
+            mirror,
         } = reassign;
+        self.assign_mirror(mirror);
         let assignment = self.assign_tier(tier, assignment, config, ctx);
         let assignment = self.skip_log_epochs(assignment, config, ctx);
         self.assign(assignment, config, ctx);
@@ -647,7 +670,7 @@ impl PartitionActor {
                 let uncommitted = self.partition.high_watermark() < self.partition.log_end_offset();
                 before.role == Role::Leader && !leads && uncommitted
             });
-            self.log.do_send(ChangeRole(leadership));
+            self.change_role(leadership, ctx);
             // Later commits may cover another leader's records, so coordinators must subscribe
             // again in the new epoch.
             self.listeners.clear();

@@ -81,7 +81,7 @@ pub struct Tiering {
 
 /// The reason why a background operation failed. All operations are retried.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum TieringError {
+pub enum TieringError {
     #[error("remote.log.storage.system.enable is false on this broker")]
     Disabled,
     #[error(transparent)]

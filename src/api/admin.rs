@@ -19,6 +19,7 @@ pub(crate) mod explain;
 mod explain_tier;
 pub(crate) mod list_config_resources;
 pub(crate) mod list_partition_reassignments;
+pub(crate) mod mirrors;
 pub(crate) mod operations;
 pub(crate) mod raft_voters;
 #[cfg(test)]

@@ -12,13 +12,29 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use log::Level;
 
+use crate::connection::IN_PROCESS;
 use milena_metadata::Image;
 use milena_security::authorizer::Rule;
 use milena_security::identity::Groups;
-use milena_security::{Action, Authorizer, StandardAuthorizer};
+use milena_security::{Action, Authorizer, Principal, StandardAuthorizer};
 use milena_telemetry::warnings::RateLimitedWarnings;
 
 const LOGGER: &str = module_path!();
+
+/// The type and name of the principal with which mirrors write to their own cluster.
+const MIRROR: (&str, &str) = ("Milena", "mirror");
+
+/// Returns the principal of mirrors. It may do everything, but only through in-process connections.
+pub fn mirror_principal() -> Principal {
+    Principal {
+        kind: MIRROR.0.into(),
+        name: MIRROR.1.into(),
+    }
+}
+
+pub(crate) fn is_mirror(principal: &Principal, host: &str) -> bool {
+    (&*principal.kind, &*principal.name) == MIRROR && host == IN_PROCESS
+}
 
 /// Makes and logs authorization decisions.
 pub struct Authorization {
@@ -101,6 +117,7 @@ impl Authorization {
         logging: DenialLogging,
     ) -> bool {
         let (allowed, rule) = match &self.backend {
+            _ if is_mirror(action.principal, action.host) => (true, Rule::SuperUser),
             Backend::Acls(authorizer, image) => {
                 let security = &image.load().security;
                 let groups = [groups, security.members.groups_of(action.principal)];

@@ -100,13 +100,12 @@ macro_rules! rows {
 /// The served requests, sorted by API key.
 pub static API_TABLE: &[Row] = crate::served_requests!(rows);
 
-/// Returns the row for an API key. This includes Explain and Operations, which are not in [`API_TABLE`].
+/// Returns the row for an API key. This includes Milena's own requests, which are not in [`API_TABLE`].
 pub fn find(key: i16) -> Option<&'static Row> {
-    if key == crate::admin::explain::ROW.key {
-        return Some(&crate::admin::explain::ROW);
-    }
-    if key == crate::admin::operations::ROW.key {
-        return Some(&crate::admin::operations::ROW);
+    use crate::admin::{explain, mirrors, operations};
+    let own = [&explain::ROW, &operations::ROW, &mirrors::ROW];
+    if let Some(row) = own.into_iter().find(|row| row.key == key) {
+        return Some(row);
     }
     let place = API_TABLE.binary_search_by_key(&key, |row| row.key).ok()?;
     API_TABLE.get(place)

@@ -15,6 +15,7 @@ const SCRIPTS: &[(&str, &[&str])] = &[
     ("kafka-server-stop", &["server-stop"]),
     ("kafka-topics", &["topics"]),
     ("kafka-cluster", &["brokers"]),
+    ("kafka-cluster-mirrors", &["mirrors"]),
     ("kafka-delegation-tokens", &["delegation-tokens"]),
     ("kafka-configs", &["configs"]),
     ("kafka-client-metrics", &["client-metrics"]),

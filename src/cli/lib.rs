@@ -34,6 +34,7 @@ mod import;
 mod java_options;
 mod kafka_scripts;
 mod log_dirs;
+mod mirrors;
 mod offsets;
 mod option_scopes;
 mod partition_files;
@@ -149,6 +150,10 @@ enum Command {
     ///
     /// Prints the plan, and executes it with --execute or after asking on a terminal.
     Replicate(Box<balance::ReplicateArguments>),
+    /// Copy topics from another cluster with equal offsets, and make them writable.
+    ///
+    /// The brokers do the work, so a mirror and its promotion continue if this command ends.
+    Mirrors(Box<mirrors::MirrorsArguments>),
     /// Move partition replicas between brokers or log directories.
     Reassign(Box<reassign::ReassignArguments>),
     /// Measure producer and consumer throughput and latency.
@@ -381,6 +386,7 @@ fn run(arguments: Arguments) -> ExitCode {
         Some(Command::ShareConsume(arguments)) => share_consume::run(&arguments),
         Some(Command::Schemas(arguments)) => schemas::run(&arguments),
         Some(Command::Balance(arguments)) => balance::run(&arguments),
+        Some(Command::Mirrors(arguments)) => mirrors::run(&arguments),
         Some(Command::Replicate(arguments)) => balance::replicate(&arguments),
         Some(Command::Reassign(arguments)) => reassign::run(&arguments),
         Some(Command::VerifiableConsumer(arguments)) => verifiable::consumer::run(&arguments),

@@ -16,6 +16,7 @@ mod hanging_transactions;
 mod health;
 mod lag;
 mod log_dirs;
+mod mirrors;
 mod node_request;
 mod offsets;
 mod operations;

@@ -94,11 +94,7 @@ pub(crate) enum Topics {
 impl Cluster {
     /// Creates the state for use on the current thread. Connections are opened lazily.
     pub(crate) fn new(mut context: ClientContext, settings: CommonSettings) -> Cluster {
-        let login = settings.login.clone().map(|login| {
-            let random = Arc::clone(&context.random);
-            let network = SaslNetwork::over(Arc::clone(&context.network), login, random);
-            Arc::new(network.with_issuer_network(Arc::clone(&context.issuer_network)))
-        });
+        let login = context.logging_in(&settings);
         if let Some(login) = &login {
             context.network = Arc::<SaslNetwork>::clone(login);
         }
@@ -187,6 +183,7 @@ impl Cluster {
             backoff_max: settings.reconnect_backoff_max,
             requests_in_flight_max: settings.requests_in_flight_max,
             request_bytes_max: settings.request_bytes_max,
+            response_bytes_max: settings.response_bytes_max,
             ..ConnectorOptions::default()
         };
         let mut connectors = self.0.connectors.borrow_mut();
@@ -560,7 +557,7 @@ async fn exchange<R: Request>(
     connector.send_encoded(request, timeout).await
 }
 
-fn metadata_request(topics: Topics) -> MetadataRequest {
+pub(crate) fn metadata_request(topics: Topics) -> MetadataRequest {
     let (topics, create) = match topics {
         Topics::All => (None, false),
         Topics::Named { names, create } => (Some(names), create),

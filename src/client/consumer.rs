@@ -124,7 +124,7 @@ impl Client {
         let begin = move |_: &mut Ctx| {
             ConsumerActor::new(Cluster::new(context, common), settings, events, actor_pulse)
         };
-        let actor = ConsumerActor::start_in_arbiter(self.context.thread.arbiter(), begin);
+        let actor = self.context.thread.start_actor(begin);
         Ok(Consumer(Arc::new(Shared {
             actor,
             fetch_buffer: Mutex::new(FetchBuffer::new(receiver)),

@@ -31,6 +31,9 @@ mod producer;
 mod record_fields;
 #[doc(hidden)]
 pub mod record_json;
+#[cfg(feature = "registry")]
+#[doc(hidden)]
+pub mod registry_transports;
 pub(crate) mod settings;
 mod share_consumer;
 mod streams_records;
@@ -63,10 +66,10 @@ pub use producer::{
 };
 pub use share_consumer::{AcknowledgeType, ShareConsumer, ShareRecord};
 
-use self::settings::Settings;
+use self::settings::{CommonSettings, Settings};
 use self::thread::ClientThread;
 use milena_net::connector::Random;
-use milena_net::{Network, SystemNetwork};
+use milena_net::{Network, SaslNetwork, SystemNetwork};
 pub use milena_wire::record::{Codec, Payload, ProducerRecord};
 
 /// The entry point for connecting to a cluster. It holds the settings shared by the producers,
@@ -88,6 +91,15 @@ pub struct Client {
     context: ClientContext,
 }
 
+#[doc(hidden)]
+pub fn system_random() -> Random {
+    Arc::new(|| {
+        let mut bytes = [0; 16];
+        getrandom::fill(&mut bytes).expect("the system's random source is available after boot");
+        bytes
+    })
+}
+
 /// The thread, network and source of randomness that a client's actors run with.
 #[derive(Clone)]
 pub(crate) struct ClientContext {
@@ -96,6 +108,17 @@ pub(crate) struct ClientContext {
     /// The network without the TLS of the brokers, for OAuth token requests.
     pub(crate) issuer_network: Arc<dyn Network>,
     pub(crate) random: Random,
+}
+
+impl ClientContext {
+    /// Returns the network with the SASL login of `settings`, if they have one.
+    pub(crate) fn logging_in(&self, settings: &CommonSettings) -> Option<Arc<SaslNetwork>> {
+        let login = settings.login.clone()?;
+        let network = SaslNetwork::over(Arc::clone(&self.network), login, Arc::clone(&self.random));
+        Some(Arc::new(
+            network.with_issuer_network(Arc::clone(&self.issuer_network)),
+        ))
+    }
 }
 
 impl Client {
@@ -130,12 +153,7 @@ impl Client {
         settings.common()?;
         let issuer_network = Arc::clone(&network);
         let network = tls::protected(network, &settings)?;
-        let random: Random = Arc::new(|| {
-            let mut bytes = [0; 16];
-            getrandom::fill(&mut bytes)
-                .expect("the system's random source is available after boot");
-            bytes
-        });
+        let random = system_random();
         let context = ClientContext {
             thread: Arc::new(ClientThread::start()?),
             network,

@@ -178,7 +178,7 @@ fn start(
 ) -> Addr<ProducerActor> {
     let actor_context = context.clone();
     let begin = move |_: &mut Context<ProducerActor>| begin(actor_context);
-    ProducerActor::start_in_arbiter(context.thread.arbiter(), begin)
+    context.thread.start_actor(begin)
 }
 
 /// Returns a connection's queue limit: room for all in-flight Produce requests and the other

@@ -52,6 +52,8 @@ pub(crate) struct CommonSettings {
     pub(crate) requests_in_flight_max: usize,
     /// The maximum size of the queued and in-flight requests per connection.
     pub(crate) request_bytes_max: usize,
+    /// The maximum size of a response.
+    pub(crate) response_bytes_max: usize,
     /// The SASL credentials, with `security.protocol=SASL_PLAINTEXT` or `SASL_SSL`.
     pub(crate) login: Option<ClientLogin>,
 }
@@ -190,6 +192,7 @@ impl Settings {
             metadata_max_age: self.duration("metadata.max.age.ms", 300_000)?,
             requests_in_flight_max: 5,
             request_bytes_max: 16 << 20,
+            response_bytes_max: 100 << 20,
             login,
         })
     }

@@ -95,7 +95,7 @@ impl Client {
         let context = self.context.clone();
         let inbox = Arc::clone(&handle.inbox);
         let poll_timer = Arc::clone(&handle.poll_timer);
-        self.context.thread.arbiter().spawn_fn(move || {
+        self.context.thread.run(move || {
             let cluster = Cluster::new(context, common);
             milena_net::spawn(member::run(cluster, settings, inbox, poll_timer, receiver));
         });

@@ -29,6 +29,7 @@ const SHARES: &[(KeyName, u64)] = &[
     (key!(UNFLUSHED), 16),
     (key!("fetch.max.bytes"), 16),
     (key!("replica.fetch.response.max.bytes"), 64),
+    (key!("milena.mirror.memory.bytes"), 16),
     (key!(RECORD), 16),
     (key!("offsets.load.buffer.size"), 128),
     (key!("transaction.state.log.load.buffer.size"), 128),

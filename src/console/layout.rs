@@ -72,6 +72,11 @@ const NAVIGATION: [(&str, &[Section]); 3] = [
                 "/reassignments",
                 "M4 8h15l-4-4M20 16H5l4 4",
             ),
+            section(
+                "Mirrors",
+                "/mirrors",
+                "M12 3v18M8 7l-5 5 5 5zM16 7l5 5-5 5z",
+            ),
         ],
     ),
     (

@@ -60,8 +60,6 @@ pub use host::{
     NodeReport, Settings, SignOnError, TopicActivity, TopicLag, TopicSummary,
 };
 pub use record_filter::ContentFilter;
-#[cfg(feature = "registry")]
-pub use registry::BrokerTransport;
 pub use response::Body;
 pub use units::in_base_unit;
 

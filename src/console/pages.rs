@@ -9,6 +9,7 @@ pub(crate) mod groups;
 pub(crate) mod health;
 mod lag;
 pub(crate) mod login;
+pub(crate) mod mirrors;
 pub(crate) mod offset_reset;
 pub(crate) mod overview;
 pub(crate) mod produce;

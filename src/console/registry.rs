@@ -10,9 +10,8 @@ use crate::context::Context;
 use crate::displayed::Content;
 use crate::error::{PageError, Result};
 use crate::params::link;
-use milena_client::{Admin, ClientError};
-use milena_registry::client::{self, Client, Decoded, Decoder, Error, Response, Transport};
-use milena_wire::model::ErrorCode;
+pub(crate) use milena_client::registry_transports::BrokerTransport;
+use milena_registry::client::{Client, Decoded, Decoder, Error};
 use milena_wire::record::ConsumerRecord;
 use milena_wire::record::schema_id::{Part, SchemaId};
 
@@ -22,26 +21,6 @@ pub(crate) const CACHE_BYTES_MAX: usize = 16 << 20;
 const SUBJECT_TIMEOUT: Duration = Duration::from_secs(3);
 const TOO_SLOW: &str =
     "the schema registry or the decoding is too slow for this page; select one partition or record";
-
-/// Carries the requests of a registry client over the connections to the brokers.
-#[derive(Clone)]
-pub struct BrokerTransport(pub Admin);
-
-impl Transport for BrokerTransport {
-    async fn send(&self, line: &str, body: &str, may_change: bool) -> client::Result<Response> {
-        self.0
-            .call_registry(line, body, may_change)
-            .await
-            .map_err(|error| match error {
-                ClientError::Undecided(_) => Error::UnknownOutcome(error.to_string()),
-                ClientError::Refused {
-                    code: ErrorCode::UnsupportedVersion,
-                    message,
-                } => Error::Absent(message.unwrap_or_default()),
-                _ => Error::Unavailable(format!("the schema registry is unavailable: {error}")),
-            })
-    }
-}
 
 impl From<Error> for PageError {
     fn from(error: Error) -> PageError {

@@ -17,9 +17,9 @@ use crate::error::{PageError, Result};
 use crate::host::Caller;
 use crate::layout::{self, Page};
 use crate::pages::{
-    acls, balance, brokers, configs, groups, health, login, offset_reset, overview, produce,
-    quotas, reassignments, record, record_streams, records, single_sign_on, topic_changes, topics,
-    transactions, users, why,
+    acls, balance, brokers, configs, groups, health, login, mirrors, offset_reset, overview,
+    produce, quotas, reassignments, record, record_streams, records, single_sign_on, topic_changes,
+    topics, transactions, users, why,
 };
 #[cfg(feature = "registry")]
 use crate::pages::{schema_registration, schemas};
@@ -217,6 +217,7 @@ async fn page(cx: &Context) -> Result<Page> {
         "/reassignments/cancel" => reassignments::cancel_form(cx),
         "/reassignments/elect" => Ok(reassignments::elect_form()),
         "/balance" => balance::status(cx).await,
+        "/mirrors" => mirrors::list(cx).await,
         "/balance/start" => balance::start_form(cx).await,
         "/balance/replicate" => balance::replicate_form(cx).await,
         "/balance/decommission" => balance::decommission_form(cx).await,

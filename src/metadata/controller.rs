@@ -16,6 +16,7 @@ mod configs;
 mod directories;
 mod elections;
 mod features;
+mod mirrors;
 mod operations;
 mod partition_changes;
 mod partitions;
@@ -37,11 +38,13 @@ mod unclean_recovery;
 pub use self::features::{FeatureUpdate, UpgradeType};
 pub use candidates::{LogEndReport, ReportedReplica};
 pub use capacity::{Capacity, PARTITIONS_MAX, SETTINGS_BYTES_MAX};
+pub(crate) use features::require_level;
 pub use features::{
     FEATURES, GROUP_VERSION, METADATA_VERSION, METADATA_VERSION_MAX, METADATA_VERSION_MIN,
     RECORDS_VERSION, RECORDS_VERSION_MAX, SHARE_VERSION, STREAMS_VERSION, TRANSACTION_VERSION,
     records_level, share_level, streams_level,
 };
+pub use mirrors::{MirrorChange, NewMirrorTopic, PartitionReport};
 pub use operations::{
     ADVANCE_INTERVAL, LoadReport, LoadSummary, MovePlanning, PENDING_FACTOR, PlannedMoves,
     pending_factors, require_operations,
@@ -345,6 +348,9 @@ impl Planner<'_, '_> {
             Request::AdvanceElections => {
                 self.advance_elections();
                 Reply::Done
+            }
+            Request::Mirror { name, change, now } => {
+                Reply::Mirror(self.change_mirror(&name, change, now))
             }
             Request::PlanElections { topic } => {
                 Reply::PlanElections(self.plan_elections(topic.as_deref()))

@@ -93,6 +93,7 @@ impl Touched {
             | MetadataRecord::PartitionChange { topic_id, .. }
             | MetadataRecord::PartitionReassignment { topic_id, .. }
             | MetadataRecord::EligibleLeaders { topic_id, .. }
+            | MetadataRecord::MirrorPartition { topic_id, .. }
             | MetadataRecord::RemoteLog { topic_id, .. } => {
                 self.topics.insert(*topic_id);
             }
@@ -126,6 +127,9 @@ impl Touched {
             | MetadataRecord::BrokerMode { .. }
             | MetadataRecord::Rebalance { .. }
             | MetadataRecord::PartitionMove { .. }
+            | MetadataRecord::Mirror { .. }
+            | MetadataRecord::MirrorTopic { .. }
+            | MetadataRecord::SkippedProducerIds { .. }
             | MetadataRecord::FencingReason { .. } => {}
         }
     }

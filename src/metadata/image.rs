@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use rpds::{HashTrieMapSync, RedBlackTreeMapSync, RedBlackTreeSetSync};
 
+use super::mirrors::{MirrorPartition, MirrorsImage};
 use super::operations_image::OperationsImage;
 use super::records::{ConfigResource, EndpointRecord, MetadataRecord, ResourceKind};
 use super::security_image::SecurityImage;
@@ -38,6 +39,8 @@ pub struct PartitionImage {
     pub(super) special: Option<Arc<SpecialReplicas>>,
     /// See [`PartitionImage::remote`].
     pub(super) remote: Option<Arc<RemoteLog>>,
+    /// `Some` in a mirror topic, also after its promotion.
+    pub mirror: Option<Arc<MirrorPartition>>,
 }
 
 static NO_SPECIAL_REPLICAS: SpecialReplicas = SpecialReplicas {
@@ -121,7 +124,18 @@ impl PartitionImage {
             partition,
             log: *log,
         });
-        std::iter::once(whole).chain(special).chain(remote)
+        let mirror = self
+            .mirror
+            .as_deref()
+            .map(|it| MetadataRecord::MirrorPartition {
+                topic_id,
+                partition,
+                mirror: Some(Box::new(it.clone())),
+            });
+        std::iter::once(whole)
+            .chain(special)
+            .chain(remote)
+            .chain(mirror)
     }
 
     /// Replays a `PartitionReassignment` or `EligibleLeaders` record.
@@ -306,6 +320,7 @@ pub struct Image {
     pub remote_deletions: RedBlackTreeSetSync<TopicId>,
     /// Broker modes and the rebalance.
     pub operations: OperationsImage,
+    pub mirrors: MirrorsImage,
 }
 
 impl Image {
@@ -368,6 +383,7 @@ impl Image {
         }
         records.extend(self.security.to_records());
         records.extend(self.operations.to_records());
+        records.extend(self.mirrors.to_records());
         for topic_id in &self.remote_deletions {
             records.push(MetadataRecord::RemoteDeletion {
                 topic_id: *topic_id,
@@ -392,7 +408,10 @@ impl Image {
     pub fn replay(&mut self, record: &MetadataRecord) {
         match record {
             MetadataRecord::Topic { name, id } => self.replay_topic(name, *id),
-            MetadataRecord::RemoveTopic { id } => self.replay_remove_topic(id),
+            MetadataRecord::RemoveTopic { id } => {
+                self.replay_remove_topic(id);
+                self.mirrors.replay(record);
+            }
             MetadataRecord::Partition { .. } => self.replay_partition(record),
             MetadataRecord::PartitionChange { .. } => self.replay_partition_change(record),
             MetadataRecord::PartitionReassignment {
@@ -404,12 +423,17 @@ impl Image {
                 topic_id,
                 partition,
                 ..
-            } => self.change_topic(topic_id, |topic| {
-                let index = usize::try_from(*partition).unwrap_or(usize::MAX);
-                if let Some(partition) = topic.partitions.get_mut(index) {
-                    partition.replay_special(record);
-                }
+            } => self.change_partition(topic_id, *partition, |it| it.replay_special(record)),
+            MetadataRecord::MirrorPartition {
+                topic_id,
+                partition,
+                mirror,
+            } => self.change_partition(topic_id, *partition, |it| {
+                it.mirror = mirror.clone().map(Arc::from);
             }),
+            MetadataRecord::Mirror { .. }
+            | MetadataRecord::MirrorTopic { .. }
+            | MetadataRecord::SkippedProducerIds { .. } => self.mirrors.replay(record),
             MetadataRecord::Config {
                 resource,
                 key,
@@ -472,12 +496,7 @@ impl Image {
                 topic_id,
                 partition,
                 log,
-            } => self.change_topic(&topic_id, |topic| {
-                let index = usize::try_from(partition).unwrap_or(usize::MAX);
-                if let Some(partition) = topic.partitions.get_mut(index) {
-                    partition.remote = Some(Arc::new(log));
-                }
-            }),
+            } => self.change_partition(&topic_id, partition, |it| it.remote = Some(Arc::new(log))),
             MetadataRecord::RemoteDeletion {
                 topic_id,
                 is_pending: true,
@@ -520,6 +539,20 @@ impl Image {
         }
     }
 
+    fn change_partition(
+        &mut self,
+        id: &TopicId,
+        index: i32,
+        change: impl FnOnce(&mut PartitionImage),
+    ) {
+        self.change_topic(id, |topic| {
+            let index = usize::try_from(index).unwrap_or(usize::MAX);
+            if let Some(partition) = topic.partitions.get_mut(index) {
+                change(partition);
+            }
+        });
+    }
+
     fn replay_partition(&mut self, record: &MetadataRecord) {
         let MetadataRecord::Partition {
             topic_id,
@@ -546,6 +579,7 @@ impl Image {
                 partition_epoch: *partition_epoch,
                 special: None,
                 remote: None,
+                mirror: None,
             };
             let index = usize::try_from(*partition).unwrap_or(usize::MAX);
             if index == topic.partitions.len() {
@@ -567,11 +601,7 @@ impl Image {
         else {
             return;
         };
-        self.change_topic(topic_id, |topic| {
-            let index = usize::try_from(*partition).unwrap_or(usize::MAX);
-            let Some(image) = topic.partitions.get_mut(index) else {
-                return;
-            };
+        self.change_partition(topic_id, *partition, |image| {
             if let Some(isr) = isr {
                 image.isr = isr.as_slice().into();
             }

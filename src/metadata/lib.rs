@@ -20,6 +20,7 @@ pub mod internal_topics;
 pub mod listener_keys;
 pub mod lost_directory;
 pub mod min_isr;
+pub mod mirrors;
 pub mod operations_image;
 pub mod operations_status;
 pub mod partition_history;

@@ -6,6 +6,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::mirrors::{Mirror, MirrorPartition, MirrorTopic};
 use milena_security::{
     Acl, DelegationToken, QuotaEntity, QuotaValue, ScramCredential, ScramMechanism,
 };
@@ -244,6 +245,24 @@ pub enum MetadataRecord {
         partition: i32,
         planned: Option<PlannedMove>,
     },
+    /// Creates or replaces a mirror, or deletes it if `mirror` is `None`.
+    Mirror {
+        name: String,
+        mirror: Option<Box<Mirror>>,
+    },
+    /// Sets the origin and the mode of a mirror topic, or forgets them if `topic` is `None`.
+    MirrorTopic {
+        topic_id: TopicId,
+        topic: Option<MirrorTopic>,
+    },
+    /// Sets the state of a mirror topic's partition, or forgets it. It changes no epoch.
+    MirrorPartition {
+        topic_id: TopicId,
+        partition: i32,
+        mirror: Option<Box<MirrorPartition>>,
+    },
+    /// Records which producer ids were skipped for mirrors.
+    SkippedProducerIds { start: i64, end: i64 },
 }
 
 impl MetadataRecord {

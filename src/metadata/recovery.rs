@@ -9,6 +9,7 @@
 use crate::image::Image;
 use crate::records::MetadataRecord;
 use crate::{deletion_hold, schema_ids};
+use milena_wire::model::mirror::TopicMode;
 use milena_wire::model::{BrokerId, LeaderEpoch, Timestamp};
 
 /// The leader epochs and partition epochs that each partition skips at least.
@@ -59,7 +60,7 @@ pub(crate) fn initial_leader_epoch(image: &Image) -> i32 {
 }
 
 /// Returns the records of a snapshot of `image` in which all brokers are fenced, no partition
-/// has a leader, deletion is on hold, and schema ids are skipped.
+/// has a leader, deletion is on hold, mirrors are paused, and schema ids are skipped.
 ///
 /// Each ISR is kept whole, so that the first of its members to return with its data is elected.
 /// Otherwise the new controller would fence the brokers one by one, and could remove the only
@@ -84,6 +85,14 @@ pub fn recovered_records(image: &Image, now: Timestamp) -> Vec<MetadataRecord> {
                 *leader_epoch = recovered_epoch(*leader_epoch, floor);
                 *partition_epoch = partition_epoch.saturating_add(EPOCH_GAP);
             }
+            // The lost entries may have promoted the topic.
+            MetadataRecord::MirrorTopic {
+                topic: Some(topic), ..
+            } if topic.mode != TopicMode::Promoted => topic.mode = TopicMode::Paused,
+            MetadataRecord::Mirror {
+                mirror: Some(mirror),
+                ..
+            } => mirror.promotions.clear(),
             _ => {}
         }
     }

@@ -55,7 +55,7 @@ pub use quota::ListenerLimits;
 pub use quota::{Admission, ConnectionQuota, ConnectionSlot, QuotaLimits, STANDBY_CONNECTIONS_MAX};
 pub use reserved_port::ReservedPort;
 pub use round_trip::round_trip;
-pub use sasl::SaslNetwork;
+pub use sasl::{SaslNetwork, TokenSource};
 pub use shutdown::Shutdown;
 pub use task::spawn;
 pub use transport::{Stream, Transport};

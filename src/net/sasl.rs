@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
+use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -39,8 +40,14 @@ pub struct SaslNetwork {
     /// The network to the OAuth issuer.
     issuer_network: Arc<dyn Network>,
     tokens: Arc<TokenCache>,
+    /// Replaces the issuer.
+    token_source: Option<TokenSource>,
     rejections: Arc<Mutex<Rejections>>,
 }
+
+/// Returns a new OAUTHBEARER token for each connection.
+pub type TokenSource =
+    Arc<dyn Fn() -> Pin<Box<dyn Future<Output = io::Result<String>> + Send>> + Send + Sync>;
 
 /// The message of each peer that rejected the last login.
 type Rejections = BTreeMap<(String, u16), String>;
@@ -68,6 +75,7 @@ impl SaslNetwork {
         SaslNetwork {
             issuer_network: Arc::clone(&network),
             tokens: Arc::default(),
+            token_source: None,
             network,
             login: Arc::new(login),
             random,
@@ -80,6 +88,14 @@ impl SaslNetwork {
     pub fn with_issuer_network(self, issuer_network: Arc<dyn Network>) -> SaslNetwork {
         SaslNetwork {
             issuer_network,
+            ..self
+        }
+    }
+
+    /// Logs in with the tokens of `source`. The login's mechanism must be OAUTHBEARER.
+    pub fn with_token_source(self, source: TokenSource) -> SaslNetwork {
+        SaslNetwork {
+            token_source: Some(source),
             ..self
         }
     }
@@ -112,12 +128,14 @@ impl Network for SaslNetwork {
         let issuer_network = Arc::clone(&self.issuer_network);
         let tokens = Arc::clone(&self.tokens);
         let rejections = Arc::clone(&self.rejections);
+        let own_token = self.token_source.as_ref().map(|source| source());
         Box::pin(async move {
             let rejections = || rejections.lock().unwrap_or_else(PoisonError::into_inner);
             rejections().remove(&peer);
             let mut is_cached_token = false;
-            let begun = match login.credentials() {
-                Some(credentials) => {
+            let begun = match (own_token, login.credentials()) {
+                (Some(token), _) => ClientExchange::begin_with_own_token(&token.await?),
+                (None, Some(credentials)) => {
                     let token = tokens.get(credentials, issuer_network).await;
                     let token = token.inspect_err(|error| {
                         if error.kind() == io::ErrorKind::PermissionDenied {
@@ -128,7 +146,7 @@ impl Network for SaslNetwork {
                     is_cached_token = !token.is_new;
                     ClientExchange::begin_with_token(credentials, &token.value)
                 }
-                None => ClientExchange::begin(&login, random),
+                (None, None) => ClientExchange::begin(&login, random),
             };
             let mut transport = connecting.await?;
             let lifetime = log_in(&mut transport, &login, begun).await;

@@ -7,6 +7,7 @@
 
 mod acceptor;
 mod error;
+mod inline;
 mod lifetimes;
 mod network;
 mod receive_threshold;

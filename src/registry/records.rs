@@ -118,7 +118,7 @@ pub(crate) struct ClusterValue {
 }
 
 /// The JSON form of a schema in a record, a request or a response.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct SchemaFields {
     #[serde(skip_serializing_if = "Option::is_none")]

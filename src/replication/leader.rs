@@ -121,6 +121,13 @@ impl Followers {
             .is_some()
     }
 
+    /// Returns the followers whose last fetch was not from `offset`, or that have not fetched.
+    pub(super) fn not_at(&self, offset: Offset) -> Vec<BrokerId> {
+        let is_elsewhere = |it: &Follower| it.log_end != offset || it.broker_epoch < 0;
+        let states = self.states.iter().filter(|(_, it)| is_elsewhere(it));
+        states.map(|(id, _)| *id).collect()
+    }
+
     /// Whether this broker has the only replica.
     pub(super) fn is_empty(&self) -> bool {
         self.states.is_empty()

@@ -12,6 +12,7 @@ mod follower;
 mod leader;
 pub mod log_location;
 mod messages;
+pub mod mirror;
 pub mod partition;
 mod purgatory;
 pub mod tiering;

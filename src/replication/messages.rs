@@ -182,7 +182,7 @@ pub enum Effect {
     Respond(Ticket, WriteOutcome),
     /// The high watermark advanced to this offset: wake delayed fetches and notify listeners.
     Committed(Offset),
-    /// Advance the follower's log start offset to follow the leader's.
+    /// Advance the log start offset to follow that of the leader, or of a mirror's source.
     MoveLogStart(Offset),
     /// Send this ISR change to the controller, and retry until it responds.
     AlterIsr(Box<IsrChange>),

@@ -37,7 +37,7 @@ pub struct Partition {
     acknowledged_end: Offset,
     /// Whether the broker has begun a clean shutdown.
     is_stopping: bool,
-    /// On a follower: the offsets that the leader last reported.
+    /// The offsets that the leader, or the source of a mirror, last reported.
     leader_offsets: LeaderOffsets,
     /// The partition epoch in which this replica requested to leave the ISR.
     leave_requested_in: Option<i32>,
@@ -426,6 +426,19 @@ impl Partition {
         }
     }
 
+    /// Makes the leader of a mirror partition follow the log start offset of its source.
+    pub fn handle_source_start(&mut self, log_start: Offset, effects: &mut Vec<Effect>) {
+        self.leader_offsets.log_start = log_start;
+        self.advance(effects);
+    }
+
+    /// Returns the followers that have not fetched from the log end in this leader epoch, or `None`
+    /// if this replica does not lead yet.
+    pub fn followers_behind(&self) -> Option<Vec<BrokerId>> {
+        let followers = self.followers.as_ref().filter(|it| it.has_begun())?;
+        Some(followers.not_at(self.log_end))
+    }
+
     /// Raises the high watermark to an offset that is committed according to other evidence: the
     /// log start offset, or the end of the remote tier. A checkpoint can be older than both.
     pub fn handle_known_committed(&mut self, offset: Offset, effects: &mut Vec<Effect>) {
@@ -659,12 +672,10 @@ impl Partition {
             self.high_watermark = committed_end;
             effects.push(Effect::Committed(committed_end));
         }
-        if self.followers.is_none() {
-            let log_start = self
-                .leader_offsets
-                .log_start_to_move_to(self.high_watermark);
-            effects.extend(log_start.map(Effect::MoveLogStart));
-        }
+        let log_start = self
+            .leader_offsets
+            .log_start_to_move_to(self.high_watermark);
+        effects.extend(log_start.map(Effect::MoveLogStart));
         if self.purgatory.is_empty() {
             return;
         }

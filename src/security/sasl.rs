@@ -4,6 +4,7 @@
 //! `net::login` carry their messages. Invariants: secrets are compared in constant time, no
 //! response reveals whether a user exists, and no input causes a panic.
 
+mod aws_iam;
 mod base64;
 mod bearer;
 mod claims;
@@ -23,6 +24,8 @@ use std::fmt;
 use super::principal::Principal;
 use super::scram_credential::{ScramCredential, ScramMechanism};
 
+#[doc(hidden)]
+pub use aws_iam::AwsKeys;
 #[doc(hidden)]
 pub use base64::decode as decode_base64;
 pub use base64::encode as encode_base64;

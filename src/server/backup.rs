@@ -11,6 +11,7 @@ pub(crate) mod snapshot_writer;
 pub(crate) mod writer;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};
@@ -18,6 +19,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use milena_actors::groups::export::ShardOffsets;
 use milena_metadata::access_rules::group_of_key;
 use milena_metadata::controller::pending_factors;
+use milena_metadata::mirrors::{Mirror, MirrorTopic};
 use milena_metadata::{ConfigTables, Image, ResourceKind, TopicImage, TopicSettings};
 use milena_security::{Acl, QuotaEntity, QuotaValue};
 use milena_settings::config_key::ConfigType;
@@ -59,6 +61,12 @@ pub struct ClusterBackup {
     /// The replication factor of each topic, including the internal ones.
     #[serde(default)]
     pub replication_factors: BTreeMap<String, usize>,
+    /// The mirrors, without their credentials.
+    #[serde(default)]
+    pub mirrors: BTreeMap<String, Mirror>,
+    /// The producer ids that were left to the sources of mirrors.
+    #[serde(default)]
+    pub skipped_producer_ids: Range<i64>,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -70,6 +78,9 @@ pub struct TopicBackup {
     pub is_compacted: bool,
     pub configs: Configs,
     pub partitions: Vec<PartitionBackup>,
+    /// The origin of a mirror topic that is not promoted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mirror: Option<MirrorTopic>,
 }
 
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
@@ -171,6 +182,8 @@ impl ClusterBackup {
             scram_credentials: image.security.scram.size(),
             delegation_tokens: image.security.tokens.size(),
             replication_factors: replication_factors(image),
+            mirrors: public_mirrors(image),
+            skipped_producer_ids: image.mirrors.skipped_producer_ids.clone(),
         }
     }
 }
@@ -213,6 +226,7 @@ impl TopicBackup {
                 .and_then(|it| it.manifest)
                 .map_or(0, |it| it.sequence),
         });
+        let origin = image.mirrors.topics.get(&topic.id);
         TopicBackup {
             name: topic.name.to_string(),
             id: topic.id,
@@ -220,8 +234,20 @@ impl TopicBackup {
             is_compacted,
             configs: configs(image, ResourceKind::Topic, &topic.name),
             partitions: partitions.collect(),
+            mirror: origin.filter(|_| image.is_mirrored(&topic.id)).cloned(),
         }
     }
+}
+
+fn public_mirrors(image: &Image) -> BTreeMap<String, Mirror> {
+    let public = |mirror: &Mirror| Mirror {
+        properties: mirror.properties.public(),
+        ..mirror.clone()
+    };
+    let mirrors = image.mirrors.by_name.iter();
+    mirrors
+        .map(|(name, it)| (name.clone(), public(it)))
+        .collect_tree()
 }
 
 impl PartitionBackup {
@@ -232,7 +258,7 @@ impl PartitionBackup {
     }
 
     /// Returns the offsets that were in the tier.
-    pub fn offsets(self) -> std::ops::Range<Offset> {
+    pub fn offsets(self) -> Range<Offset> {
         Offset(self.log_start_offset)..Offset(self.end_offset)
     }
 }

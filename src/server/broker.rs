@@ -82,9 +82,11 @@ mod jwks;
 mod lifecycle;
 mod listeners;
 mod load_reports;
+mod local_thread;
 mod memory_pools;
 mod metadata_listeners;
 mod metadata_log;
+mod mirrors;
 #[doc(hidden)]
 pub mod object_store;
 mod quorum;
@@ -306,6 +308,7 @@ impl Broker {
             cleaner_memory: parts.cleaner_memory,
             group_memory: parts.group_memory,
             fetchers: parts.fetchers,
+            mirrors: parts.mirrors,
             quorum,
             metadata,
             directory_services: services,
@@ -321,8 +324,7 @@ impl Broker {
         };
         let settings = only_settings(parts.opening);
         let entering = running.enter(fatal.clone(), &config, &environment, &world);
-        let running = entering.await?;
-        Ok(running.serve(&config, &environment, world, bound, settings, fatal))
+        Ok((entering.await?).serve(&config, &environment, world, bound, settings, fatal))
     }
 }
 
@@ -470,6 +472,7 @@ impl Running {
             groups: &self.group_memory,
             cleaner: &self.cleaner_memory,
             disks: &self.disks,
+            mirrors: &self.mirrors.link,
         };
         memory_pools::report(config, &pools, &environment.metrics.memory);
         self.quorum.serve_admin_requests(&parts);
@@ -482,8 +485,7 @@ impl Running {
         load_reports::begin(&self);
         tier_tasks::start_tasks(&self, config, environment, world.clock);
         self.monitoring.health.enter(Stage::Serving);
-        let outside = Arc::clone(&world.outside);
-        let mut started = self.with_handle(config, world, settings, &acceptors, fatal);
+        let mut started = self.with_handle(config, world.clone(), settings, &acceptors, fatal);
         // The users of controller listeners cannot log in to the console or the registry.
         let open = &config.listeners.open;
         parts
@@ -498,12 +500,19 @@ impl Running {
             running.shutdown.clone(),
         );
         let in_process = Arc::clone(&started.handle.in_process);
+        mirrors::start(
+            running,
+            config,
+            environment,
+            &world,
+            Arc::clone(&in_process),
+        );
         console::start(
             &mut running.sites.console,
             config,
             parts,
             in_process,
-            outside,
+            world.outside,
         );
         started
     }

@@ -24,7 +24,10 @@ pub(crate) use commands::Command;
 pub use errors::{AddListenerError, ConnectError, Fatal, StopError};
 pub use fetched::{Fetched, Record};
 pub use handle::BrokerHandle;
-pub(crate) use in_process::{InProcess, InProcessConnection, in_process_host};
+pub(crate) use in_process::{
+    BOOTSTRAP_SERVER, InProcess, InProcessConnection, InProcessNetwork, in_process_host,
+    local_identity,
+};
 pub(crate) use listener_addresses::ListenerAddresses;
 pub(crate) use partition::PartitionContext;
 pub use partition::PartitionHandle;

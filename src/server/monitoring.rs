@@ -105,6 +105,7 @@ pub(crate) struct BrokerView {
     pub(crate) hold: DeletionHold,
     pub(crate) peers: Peers,
     pub(crate) registry: Option<Arc<RegistryLink>>,
+    pub(crate) mirrors: Arc<milena_mirror::MirrorLink>,
     /// The runtime statistics of each data thread, once it runs.
     pub(crate) data_threads: Vec<Arc<OnceLock<RuntimeMetrics>>>,
 }

@@ -414,13 +414,14 @@ impl ProducerStates {
     /// Removes expired producers, except those with an open transaction.
     pub fn expire(&mut self, now: Timestamp) {
         let expiration_ms = self.expiration_ms;
-        self.remove_if(|entry| has_expired(entry, now, expiration_ms));
+        self.remove_if(|_, entry| has_expired(entry, now, expiration_ms));
     }
 
     /// Removes the selected producers, except those with an open transaction.
-    fn remove_if(&mut self, is_removed: impl Fn(&ProducerEntry) -> bool) {
-        self.producers
-            .retain(|_, entry| entry.transaction_first_offset.is_some() || !is_removed(entry));
+    fn remove_if(&mut self, is_removed: impl Fn(ProducerId, &ProducerEntry) -> bool) {
+        self.producers.retain(|id, entry| {
+            entry.transaction_first_offset.is_some() || !is_removed(*id, entry)
+        });
         self.producers.shrink_to(2 * self.producers.len());
     }
 
@@ -438,7 +439,7 @@ impl ProducerStates {
             .collect();
         if let Some(middle) = (ages.len() / 2).checked_sub(1) {
             let median = *ages.select_nth_unstable(middle).1;
-            self.remove_if(|entry| age(entry) <= median);
+            self.remove_if(|_, entry| age(entry) <= median);
         }
     }
 

@@ -47,8 +47,8 @@ pub use partition::PartitionTier;
 pub use segment::{ChunkInfo, SegmentInfo, SegmentMetadata};
 pub use snapshots::{Snapshot, SnapshotPart, StoredSnapshots};
 pub use store::{
-    CloudConfig, CloudStore, DirectoryStore, InvalidStore, LIST_KEYS_MAX, ObjectInfo, ObjectStore,
-    Spawn, StoreConfig, StoreFuture, Variables,
+    AwsIdentity, CloudConfig, CloudStore, DirectoryStore, InvalidStore, LIST_KEYS_MAX, ObjectInfo,
+    ObjectStore, Spawn, StoreConfig, StoreFuture, Variables,
 };
 #[cfg(any(test, feature = "test-support"))]
 pub use store::{SeededStore, StoreFaults};

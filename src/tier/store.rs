@@ -1,5 +1,6 @@
 //! The object store abstraction and its implementations.
 
+mod aws_identity;
 mod cloud;
 mod cloud_client;
 mod config;
@@ -19,6 +20,7 @@ use futures_util::future::BoxFuture;
 
 use crate::TierError;
 
+pub use aws_identity::AwsIdentity;
 pub use cloud::{CloudStore, Spawn};
 pub use cloud_client::Variables;
 pub use config::{CloudConfig, InvalidStore, StoreConfig};

@@ -11,6 +11,8 @@ mod ids;
 #[doc(hidden)]
 pub mod ledger;
 mod log_ids;
+#[doc(hidden)]
+pub mod mirror;
 mod offset_reset;
 #[doc(hidden)]
 pub mod operations;

@@ -55,6 +55,8 @@ pub use compression::{DecompressError, decompress};
 #[doc(hidden)]
 pub use consumer_record::AbortedTransactions;
 pub use consumer_record::{ConsumerRecord, ConsumerRecords};
+#[doc(hidden)]
+pub use control::ProducerReset;
 pub use control::{ControlError, ControlType, EndTransactionMarker};
 pub use producer_record::{Payload, ProducerRecord};
 pub use record_reader::{RecordReader, Scratch, records};

@@ -77,8 +77,9 @@ def stand_in(name: str, main: str, client_version: str) -> Suite:
 
 
 def migration() -> Suite:
-    installs.debian("jq")
-    return java_script("migration", jars("mirror-maker", MIRROR_MAKER))
+    streams = installs.streams()[1]["STREAMS_CLASSES"]
+    (_, suite), environment = java_script("migration", compiled("spark", SPARK), STREAMS_CLASSES=streams)
+    return [installs.python_with_serializers(), suite], environment
 
 
 def debezium() -> Suite:

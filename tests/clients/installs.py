@@ -41,7 +41,7 @@ RANDOM_REQUESTS = [*OPEN_AUTHORIZER, *QUICK_LAG, "super.users=User:ANONYMOUS", "
 CORE = ["librdkafka", "java", "durability", "failover", "transactions"]
 # Suites that need a cluster, and suites that talk to a single broker regardless of leadership.
 FOR_CLUSTERS = ["health", "lag-cluster", "failover", "rolling", "membership", "controllers", "share-cluster", "random-requests-cluster"]
-FOR_ONE_BROKER = ["lag", "problems", "operations", "ephemeral", "recovery", "runbooks", "ask", "waits", "importing", "sasl", "tls", "logins", "commands", "console", "tiering",
+FOR_ONE_BROKER = ["lag", "problems", "operations", "ephemeral", "recovery", "runbooks", "ask", "waits", "importing", "mirrors", "sasl", "tls", "logins", "commands", "console", "tiering",
                   "tier-stores", "cloud-identities", "tier-recovery", "hold", "healing", "slowness", "access", "console-access", "registry", "random-requests"]
 # Checks that assume a single broker, by suite. They are skipped on a cluster.
 CHECKS_FOR_ONE_BROKER = {
@@ -71,6 +71,7 @@ OVERRIDES = {
         "group.streams.initial.rebalance.delay.ms=0", "transaction.abort.timed.out.transaction.cleanup.interval.ms=500"],
     "tools": ["log.dirs={data},{data}-more"],
     "acls": OPEN_AUTHORIZER,
+    "mirrors": [*OPEN_AUTHORIZER, *QUICK_LAG, "super.users=User:ANONYMOUS"],
     "random-requests": [*RANDOM_REQUESTS, "remote.log.storage.system.enable=true", "milena.tier.directory={data}-tier",
                         "remote.log.manager.task.interval.ms=500", "milena.tier.backup.interval.ms=1000",
                         "milena.tier.snapshot.interval.ms=1000"],
@@ -257,10 +258,20 @@ def kafkajs():
                                                       "KAFKAJS_NO_PARTITIONER_WARNING": "1"}
 
 
+def python_with_serializers() -> str:
+    return python("registry-python", ["confluent-kafka[avro,json,protobuf]==2.16.2", "grpcio-tools==1.86.1"])
+
+
+def mirrors() -> tuple[list[str], dict[str, str]]:
+    needs("openssl")
+    jars_of_kafka()
+    return [python(), str(SUITES_DIR / "mirrors")], {}
+
+
 def registry() -> tuple[list[str], dict[str, str]]:
     for program in ("java", "mvn", "openssl"):
         needs(program)
-    interpreter = python("registry-python", ["confluent-kafka[avro,json,protobuf]==2.16.2", "grpcio-tools==1.86.1"])
+    interpreter = python_with_serializers()
     (go_suite,), _ = go("registry/go")()
     # Flink's jar contains Confluent's client.
     jars = kafka.installed("registry-jars", [("org.apache.flink", "flink-sql-avro-confluent-registry", "2.1.0"), ("org.slf4j", "slf4j-api", "1.7.36"),
@@ -418,6 +429,7 @@ SUITES = {
     "commands": with_jars("commands"),
     "groups": script("groups"),
     "tools": tools,
+    "mirrors": mirrors,
     "rolling": with_jars("rolling"),
     "sasl": with_jars("sasl"),
     "durability": with_jars("durability"),

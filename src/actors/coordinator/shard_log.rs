@@ -339,7 +339,12 @@ impl ShardLog {
                     log::warn!(target: target, "{name}: cannot append coordinator records: {error}");
                     Err(AppendFailure::Storage)
                 }
-                Some(Err(WriteError::ProducerStateFull)) | None => Err(AppendFailure::Storage),
+                Some(Err(
+                    WriteError::ProducerStateFull
+                    | WriteError::ReadOnlyMirror
+                    | WriteError::BeingPromoted,
+                ))
+                | None => Err(AppendFailure::Storage),
             }
         }
     }

@@ -9,7 +9,7 @@ use milena_wire::protocol::ProtocolError;
 
 /// A failed step of replication. The fetcher retries after every one.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum FollowError {
+pub enum FollowError {
     #[error(transparent)]
     Call(#[from] CallError),
     #[error(transparent)]
@@ -29,13 +29,16 @@ pub(super) enum FollowError {
     LogFailed,
     #[error(transparent)]
     Tier(#[from] ResumeError),
+    /// The source of a mirror has sent something that cannot be stored.
+    #[error("{0}")]
+    Source(String),
     #[error("the task ended without a result")]
     Dropped,
 }
 
 impl FollowError {
     /// Whether a leader change or a replacement made the step obsolete, which needs no operator.
-    pub(super) fn is_obsolete(&self) -> bool {
+    pub fn is_obsolete(&self) -> bool {
         matches!(
             self,
             FollowError::Log(

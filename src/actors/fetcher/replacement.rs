@@ -18,7 +18,7 @@ use super::requests;
 use crate::log::messages::Truncate;
 use crate::log_dir::LogDir;
 use crate::log_dir::open_logs::OpenLog;
-use crate::partition::messages::{FetchingReplica, PartitionKey};
+use crate::partition::messages::PartitionKey;
 use crate::runtime::gather::gather;
 use milena_metadata::PartitionImage;
 use milena_replication::Truncation;
@@ -228,13 +228,9 @@ impl Replacement {
 
     async fn log_end_of(&self, leader: BrokerId, epoch: LeaderEpoch) -> Option<Offset> {
         let connector = self.parts.connect(leader)?;
-        let replica = FetchingReplica {
-            id: self.parts.broker,
-            broker_epoch: -1,
-        };
         let bounds = requests::bounds(
             &connector,
-            replica,
+            self.parts.broker,
             &self.name.topic,
             self.name.partition,
             epoch,

@@ -1,34 +1,28 @@
-//! The actor that fetches from one leader over one connection and passes the responses to the
-//! partitions (Kafka's `ReplicaFetcherThread`).
+//! The upstream of a follower: the leader of its partitions (Kafka's `ReplicaFetcherThread`).
 //!
-//! The [`Fetcher`] state machine decides what to request and what a response means. Invariants: one
-//! fetch is in flight at a time, because a broker serves the fetches of a connection in sequence;
-//! every request and task ends with a message to this actor, even if it panicked.
+//! It encodes a replica's requests, applies the replication throttles, and logs failures.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
-use actix::prelude::*;
 use bytes::Bytes;
 
+use super::actor::{Done, FetcherActor, Pending, Upstream};
 use super::error::FollowError;
 use super::lags::Lags;
 use super::parts::FetcherParts;
 use super::requests;
 use super::requests::DecodedFetch;
-use super::tasks::{FollowedLog, task_result};
-use crate::log::messages::Replicate;
-use crate::partition::messages::{FetchingReplica, LogStartMoved, PartitionKey};
+use super::tasks::FollowedLog;
+use crate::partition::messages::{FetchingReplica, PartitionKey};
 use crate::partition::throttles::Throttle;
-use crate::runtime::deadline_timer::{DeadlineTimer, Timeout};
-use crate::runtime::gather::Slot;
 use crate::runtime::panic_watch::PanicWatch;
 use milena_metadata::BrokerRoute;
 use milena_net::connector::{Connector, ConnectorOptions, PeerCheck};
 use milena_replication::catch_up::{Appended, CatchUp};
-use milena_replication::fetcher::{Fetch, FetchOutcome, Fetcher, Position, Step, Task};
+use milena_replication::fetcher::{Fetch, Fetcher, PartitionResponse, Position, Step, Task};
 use milena_wire::model::{BrokerId, LeaderEpoch, Moment};
 use milena_wire::record::BatchHeader;
 
@@ -48,8 +42,7 @@ pub(super) struct Follow {
 }
 
 /// Changes the followed partitions. `unfollow` is applied first.
-#[derive(Default, Message)]
-#[rtype(result = "()")]
+#[derive(Default)]
 pub(super) struct Change {
     pub(super) unfollow: Vec<PartitionKey>,
     pub(super) follow: Vec<Follow>,
@@ -57,36 +50,15 @@ pub(super) struct Change {
     pub(super) catching_up: Vec<(PartitionKey, bool)>,
 }
 
-/// Stops the fetcher.
-#[derive(Message)]
-#[rtype(result = "()")]
-pub(super) struct Stop;
-
-/// The response to a fetch, or an error message.
-#[derive(Message)]
-#[rtype(result = "()")]
-struct Fetched(Result<DecodedFetch, FollowError>);
-
-/// The result of a task: the log's new position.
-#[derive(Message)]
-#[rtype(result = "()")]
-struct Done {
-    task: Task,
-    /// The size of the records that the task has appended.
-    bytes: usize,
-    position: Result<Position, FollowError>,
-}
-
 /// The longest delay before the throttle is checked again, because its rate may have been raised.
 const THROTTLE_RECHECK: Duration = Duration::from_secs(1);
 
-/// Drives one [`Fetcher`] state machine.
+/// The connection of a follower to one leader.
 pub(super) struct ReplicaFetcher {
     parts: FetcherParts,
     leader: BrokerId,
     connector: Connector,
     broker_epoch: Arc<AtomicI64>,
-    fetcher: Fetcher,
     catch_up: CatchUp,
     /// The topic name of each followed partition, for ListOffsets, throttles and log lines.
     topics: BTreeMap<PartitionKey, Arc<str>>,
@@ -97,18 +69,16 @@ pub(super) struct ReplicaFetcher {
     last_failure: Option<String>,
     /// The throttled partitions, with the time of their next check.
     throttled_until: BTreeSet<(Moment, PartitionKey)>,
-    timer: DeadlineTimer,
-    _watch: PanicWatch,
 }
 
 impl ReplicaFetcher {
     /// Creates a fetcher on the current thread. It connects with its first fetch.
-    pub(super) fn new(
+    pub(super) fn actor(
         parts: FetcherParts,
         leader: Leader,
         broker_epoch: Arc<AtomicI64>,
         watch: PanicWatch,
-    ) -> ReplicaFetcher {
+    ) -> FetcherActor<ReplicaFetcher> {
         let options = ConnectorOptions {
             client_id: format!("broker-{}-fetcher-{}", parts.broker, leader.index),
             request_timeout: parts.timeout,
@@ -120,9 +90,11 @@ impl ReplicaFetcher {
         let random = Arc::clone(&parts.random);
         let BrokerRoute { host, port, .. } = leader.route;
         let check = PeerCheck::broker(&parts.cluster_id, leader.id);
-        ReplicaFetcher {
+        let limits = parts.limits;
+        let router = parts.router.clone();
+        let clock = parts.clock;
+        let upstream = ReplicaFetcher {
             connector: Connector::start_checked(network, (&host, port), check, options, random),
-            fetcher: Fetcher::new(parts.limits),
             catch_up: CatchUp::new(
                 Arc::clone(&parts.catch_up.shared),
                 parts.limits.partition_bytes_max,
@@ -135,9 +107,8 @@ impl ReplicaFetcher {
             logged_errors: BTreeMap::new(),
             last_failure: None,
             throttled_until: BTreeSet::new(),
-            timer: DeadlineTimer::default(),
-            _watch: watch,
-        }
+        };
+        FetcherActor::new(upstream, limits, router, clock, watch)
     }
 
     fn replica(&self) -> FetchingReplica {
@@ -145,106 +116,6 @@ impl ReplicaFetcher {
             id: self.parts.broker,
             broker_epoch: self.broker_epoch.load(Ordering::Relaxed),
         }
-    }
-
-    /// Starts all tasks and requests that are due, and re-arms the timer.
-    fn advance(&mut self, ctx: &mut Context<Self>) {
-        let now = self.parts.clock.now();
-        for task in self.fetcher.due(now) {
-            self.start_task(task, ctx);
-        }
-        while let Some(&(until, key)) = self.throttled_until.first()
-            && until <= now
-        {
-            self.throttled_until.pop_first();
-            self.apply_throttle(&key, now);
-        }
-        for key in self.catch_up.due(now) {
-            self.fetcher.resume(key);
-        }
-        if let Some(fetch) = self.fetcher.next_fetch(now) {
-            self.fetch(&fetch, ctx);
-        } else if self.fetcher.should_wake_fetch(now) {
-            let connector = self.connector.clone();
-            let timeout = self.parts.timeout;
-            milena_net::spawn(async move {
-                // The response is empty. If the request fails, the pending fetch just waits for its
-                // timeout.
-                let _ = connector
-                    .send_encoded(requests::wake_fetch(), timeout)
-                    .await;
-            });
-        }
-        let timeouts = [self.fetcher.next_timeout(), self.catch_up.next_timeout()];
-        let deadline = timeouts.into_iter().flatten().min();
-        self.timer.fire_by(deadline, self.parts.clock, ctx);
-    }
-
-    fn fetch(&self, fetch: &Fetch, ctx: &mut Context<Self>) {
-        let request = requests::fetch(fetch, &self.parts.limits, &self.catch_up, self.replica());
-        let connector = self.connector.clone();
-        let fetcher = ctx.address();
-        let timeout = self.parts.limits.wait_max + self.parts.timeout;
-        let slot = Slot::calling(move |decoded: Option<_>| {
-            fetcher.do_send(Fetched(decoded.unwrap_or(Err(FollowError::Dropped))));
-        });
-        milena_net::spawn(async move {
-            let response = connector.send_encoded(request, timeout).await;
-            slot.reply(requests::decode_fetch(response));
-        });
-    }
-
-    fn start_task(&self, task: Task, ctx: &mut Context<Self>) {
-        let Some(topic) = self.topics.get(&task.key) else {
-            return;
-        };
-        let copy = FollowedLog {
-            topic: Arc::clone(topic),
-            router: self.parts.router.clone(),
-            leader: self.connector.clone(),
-            replica: self.replica(),
-            fetcher: ctx.address().downgrade().recipient(),
-        };
-        let fetcher = ctx.address();
-        let slot = Slot::calling(move |position: Option<_>| {
-            let position = position.unwrap_or(Err(FollowError::Dropped));
-            fetcher.do_send(Done {
-                task,
-                bytes: 0,
-                position,
-            });
-        });
-        milena_net::spawn(async move { slot.reply(copy.run(&task).await) });
-    }
-
-    /// Builds the partition request for an append task, or returns `None` for other tasks. The
-    /// reply comes back as [`Done`].
-    fn replicate(&self, task: Task, bytes: Bytes, ctx: &mut Context<Self>) -> Option<Replicate> {
-        let Step::Append {
-            from,
-            high_watermark,
-            log_start,
-        } = task.step
-        else {
-            return None;
-        };
-        let fetcher = ctx.address();
-        let length = bytes.len();
-        Some(Replicate {
-            from,
-            bytes,
-            epoch: task.epoch,
-            high_watermark,
-            log_start_offset: log_start,
-            slot: Slot::calling(move |reply| {
-                let position = task_result(reply);
-                fetcher.do_send(Done {
-                    task,
-                    bytes: length,
-                    position,
-                });
-            }),
-        })
     }
 
     /// Logs an error of a partition once, although the partition is retried every second.
@@ -272,7 +143,7 @@ impl ReplicaFetcher {
     }
 
     /// Delays a throttled partition that lags, if one of its throttles is exceeded.
-    fn apply_throttle(&mut self, key: &PartitionKey, now: Moment) {
+    fn apply_throttle(&mut self, key: &PartitionKey, fetcher: &mut Fetcher, now: Moment) {
         if self.lags.of(key) == 0 {
             return;
         }
@@ -282,61 +153,78 @@ impl ReplicaFetcher {
             .max();
         if let Some(free_at) = free_at {
             let until = free_at.min(now + THROTTLE_RECHECK);
-            self.fetcher.delay(*key, until);
+            fetcher.delay(*key, until);
             self.throttled_until.insert((until, *key));
         }
     }
 }
 
-impl Handler<Timeout> for ReplicaFetcher {
-    type Result = ();
+impl Upstream for ReplicaFetcher {
+    type Change = Change;
+    type Response = DecodedFetch;
 
-    fn handle(&mut self, _: Timeout, ctx: &mut Context<Self>) {
-        self.timer.fired();
-        self.advance(ctx);
-    }
-}
-
-impl Actor for ReplicaFetcher {
-    type Context = Context<Self>;
-}
-
-impl Handler<Change> for ReplicaFetcher {
-    type Result = ();
-
-    fn handle(&mut self, change: Change, ctx: &mut Context<Self>) {
+    fn apply(&mut self, change: Change, fetcher: &mut Fetcher, now: Moment) -> Vec<Task> {
         for key in &change.unfollow {
-            self.fetcher.unfollow(key);
+            fetcher.unfollow(key);
             self.catch_up.end(key);
             self.topics.remove(key);
             self.logged_errors.remove(key);
             self.lags.set(*key, 0);
         }
-        let now = self.parts.clock.now();
+        let mut tasks = Vec::new();
         for Follow { key, topic, epoch } in change.follow {
             self.topics.insert(key, topic);
-            let task = self.fetcher.follow(key, epoch, now);
-            self.start_task(task, ctx);
+            tasks.push(fetcher.follow(key, epoch, now));
         }
         for (key, is_catching_up) in change.catching_up {
             if is_catching_up {
                 self.catch_up.start(key);
             } else {
                 self.catch_up.end(&key);
-                self.fetcher.resume(key);
+                fetcher.resume(key);
             }
         }
-        self.advance(ctx);
+        tasks
     }
-}
 
-impl Handler<Fetched> for ReplicaFetcher {
-    type Result = ();
+    fn handle_timeout(&mut self, fetcher: &mut Fetcher, now: Moment) {
+        while let Some(&(until, key)) = self.throttled_until.first()
+            && until <= now
+        {
+            self.throttled_until.pop_first();
+            self.apply_throttle(&key, fetcher, now);
+        }
+        for key in self.catch_up.due(now) {
+            fetcher.resume(key);
+        }
+    }
 
-    fn handle(&mut self, Fetched(decoded): Fetched, ctx: &mut Context<Self>) {
-        let now = self.parts.clock.now();
+    fn next_timeout(&self) -> Option<Moment> {
+        self.catch_up.next_timeout()
+    }
+
+    fn fetch(&mut self, fetch: &Fetch) -> Pending<DecodedFetch> {
+        let request = requests::fetch(fetch, &self.parts.limits, &self.catch_up, self.replica());
+        let timeout = self.parts.limits.wait_max + self.parts.timeout;
+        let response = self.connector.send_encoded(request, timeout);
+        Box::pin(async move { requests::decode_fetch(response.await) })
+    }
+
+    fn wake(&self) {
+        let connector = self.connector.clone();
+        let timeout = self.parts.timeout;
+        milena_net::spawn(async move {
+            // The response is empty. If the request fails, the pending fetch just waits for its
+            // timeout.
+            let _ = connector
+                .send_encoded(requests::wake_fetch(), timeout)
+                .await;
+        });
+    }
+
+    fn receive(&mut self, response: Result<DecodedFetch, FollowError>) -> DecodedFetch {
         let last_failure = self.last_failure.take();
-        let decoded = decoded.unwrap_or_else(|why| {
+        response.unwrap_or_else(|why| {
             let leader = self.leader;
             let line =
                 format!("replica fetch from broker {leader} failed and will be retried: {why}");
@@ -344,52 +232,40 @@ impl Handler<Fetched> for ReplicaFetcher {
                 self.parts.warnings.warn(format_args!("{line}"));
             }
             self.last_failure = Some(line);
-            DecodedFetch {
-                end: FetchOutcome::Failed,
-                partitions: Vec::new(),
-            }
-        });
-        let mut replicates = Vec::new();
-        for (key, response, records) in decoded.partitions {
-            let Some(task) = self.fetcher.handle_partition_response(key, &response, now) else {
-                continue;
-            };
-            for throttle in self.throttles_of(&key).filter(|_| !records.is_empty()) {
-                let is_in_sync = BatchHeader::parse(&records)
-                    .is_ok_and(|first| first.base_offset >= response.high_watermark);
-                throttle.count(records.len(), is_in_sync, now);
-            }
-            match self.replicate(task, records, ctx) {
-                Some(replicate) => replicates.push((key, replicate)),
-                None => self.start_task(task, ctx),
-            }
-        }
-        if !replicates.is_empty() {
-            self.parts.router.send(replicates);
-        }
-        self.fetcher.handle_fetched(decoded.end, now);
-        self.advance(ctx);
+            DecodedFetch::FAILED
+        })
     }
-}
 
-impl Handler<Done> for ReplicaFetcher {
-    type Result = ();
-
-    fn handle(
+    fn admit(
         &mut self,
-        Done {
-            task,
-            bytes,
-            position,
-        }: Done,
-        ctx: &mut Context<Self>,
-    ) {
-        let now = self.parts.clock.now();
-        let position = position
-            .inspect_err(|error| self.log_error(task.key, error))
-            .ok();
-        self.fetcher.handle_done(&task, position, now);
-        if let (Step::Append { high_watermark, .. }, Some(position)) = (task.step, position)
+        task: &Task,
+        response: &PartitionResponse,
+        records: &mut Bytes,
+    ) -> Result<(), FollowError> {
+        for throttle in self.throttles_of(&task.key).filter(|_| !records.is_empty()) {
+            let is_in_sync = BatchHeader::parse(records)
+                .is_ok_and(|first| first.base_offset >= response.high_watermark);
+            throttle.count(records.len(), is_in_sync, self.parts.clock.now());
+        }
+        Ok(())
+    }
+
+    fn run(&self, task: Task, log: FollowedLog) -> Pending<Position> {
+        let topic = self.topics.get(&task.key).cloned();
+        let leader = self.connector.clone();
+        let replica = self.replica();
+        Box::pin(async move {
+            let topic = topic.ok_or(FollowError::Offline)?;
+            log.follow_leader(&task, &topic, &leader, replica).await
+        })
+    }
+
+    fn finish(&mut self, done: Done, fetcher: &mut Fetcher, now: Moment) {
+        let Done { task, bytes, .. } = done;
+        let position = done
+            .position
+            .inspect_err(|error| self.log_error(task.key, error));
+        if let (Step::Append { high_watermark, .. }, Ok(position)) = (task.step, position)
             && self.topics.contains_key(&task.key)
         {
             self.logged_errors.remove(&task.key);
@@ -402,28 +278,10 @@ impl Handler<Done> for ReplicaFetcher {
             };
             // A throttle that an operator has set replaces the default one.
             if self.throttles_of(&task.key).next().is_some() {
-                self.apply_throttle(&task.key, now);
+                self.apply_throttle(&task.key, fetcher, now);
             } else if self.catch_up.handle_appended(task.key, appended, now) {
-                self.fetcher.pause(task.key);
+                fetcher.pause(task.key);
             }
         }
-        self.advance(ctx);
-    }
-}
-
-impl Handler<LogStartMoved> for ReplicaFetcher {
-    type Result = ();
-
-    fn handle(&mut self, LogStartMoved(key): LogStartMoved, ctx: &mut Context<Self>) {
-        self.fetcher.handle_log_start_moved(key);
-        self.advance(ctx);
-    }
-}
-
-impl Handler<Stop> for ReplicaFetcher {
-    type Result = ();
-
-    fn handle(&mut self, _: Stop, ctx: &mut Context<Self>) {
-        ctx.stop();
     }
 }

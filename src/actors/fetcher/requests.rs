@@ -37,9 +37,20 @@ pub(super) fn fetch(
     catch_up: &CatchUp,
     replica: FetchingReplica,
 ) -> EncodedRequest {
-    let partitions = &fetch.partitions;
-    let bytes = PARTITION_BYTES * partitions.len();
-    let topics = partitions
+    let mut request = fetch_request(fetch, limits, &|key| catch_up.fetch_bytes(key));
+    request.replica_state.replica_id = replica.id.0;
+    request.replica_state.replica_epoch = replica.broker_epoch;
+    encoded(request, PARTITION_BYTES * fetch.partitions.len())
+}
+
+/// Builds a fetch request without a replica id. `bytes_of` limits the bytes of each partition.
+pub fn fetch_request(
+    fetch: &Fetch,
+    limits: &FetchLimits,
+    bytes_of: &dyn Fn(&PartitionKey) -> i32,
+) -> FetchRequest {
+    let topics = fetch
+        .partitions
         .chunk_by(|(a, ..), (b, ..)| a.0 == b.0)
         .filter_map(|partitions| {
             let ((topic, _), ..) = partitions.first()?;
@@ -51,7 +62,7 @@ pub(super) fn fetch(
                     fetch_offset: position.log_end.0,
                     last_fetched_epoch: last_epoch.0,
                     log_start_offset: position.log_start.0,
-                    partition_max_bytes: catch_up.fetch_bytes(key),
+                    partition_max_bytes: bytes_of(key),
                 })
             });
             Some(message!(FetchTopic {
@@ -69,7 +80,7 @@ pub(super) fn fetch(
                 partitions: partitions.iter().map(|(_, index)| *index).collect(),
             }))
         });
-    let mut request = message!(FetchRequest {
+    message!(FetchRequest {
         max_wait_ms: i32::try_from(limits.wait_max.as_millis()).unwrap_or(i32::MAX),
         min_bytes: limits.bytes_min,
         max_bytes: limits.bytes_max,
@@ -77,10 +88,7 @@ pub(super) fn fetch(
         session_epoch: fetch.session.epoch,
         topics: topics.collect(),
         forgotten_topics_data: forgotten.collect(),
-    });
-    request.replica_state.replica_id = replica.id.0;
-    request.replica_state.replica_epoch = replica.broker_epoch;
-    encoded(request, bytes)
+    })
 }
 
 /// Encodes a consumer's fetch request for up to `bytes` of one partition.
@@ -122,9 +130,34 @@ fn encoded(request: FetchRequest, bytes: usize) -> EncodedRequest {
 }
 
 /// A decoded fetch response.
-pub(super) struct DecodedFetch {
-    pub(super) end: FetchOutcome,
-    pub(super) partitions: Vec<(PartitionKey, PartitionResponse, Bytes)>,
+pub struct DecodedFetch {
+    pub end: FetchOutcome,
+    pub partitions: Vec<(PartitionKey, PartitionResponse, Bytes)>,
+}
+
+impl DecodedFetch {
+    /// The outcome of a fetch without a valid response.
+    pub const FAILED: DecodedFetch = DecodedFetch {
+        end: FetchOutcome::Failed,
+        partitions: Vec::new(),
+    };
+
+    /// Converts a response.
+    ///
+    /// # Errors
+    /// If it rejects the whole request.
+    pub fn of(response: FetchResponse) -> Result<DecodedFetch, FollowError> {
+        let end = match response.error_code {
+            ErrorCode::None => FetchOutcome::Response(response.session_id),
+            ErrorCode::FetchSessionIdNotFound
+            | ErrorCode::InvalidFetchSessionEpoch
+            | ErrorCode::FetchSessionTopicIdError => FetchOutcome::SessionLost,
+            other => return Err(FollowError::Rejected(other)),
+        };
+        let partitions = response.partitions.into_iter();
+        let partitions = partitions.map(decode_partition).collect();
+        Ok(DecodedFetch { end, partitions })
+    }
 }
 
 /// Decodes a fetch response. Fails if it is malformed or rejects the whole request.
@@ -132,20 +165,7 @@ pub(super) fn decode_fetch(
     response: Result<EncodedResponse, CallError>,
 ) -> Result<DecodedFetch, FollowError> {
     let response = response?;
-    let response = FetchResponse::decode(response.body, response.version)?;
-    let end = match response.error_code {
-        ErrorCode::None => FetchOutcome::Response(response.session_id),
-        ErrorCode::FetchSessionIdNotFound
-        | ErrorCode::InvalidFetchSessionEpoch
-        | ErrorCode::FetchSessionTopicIdError => FetchOutcome::SessionLost,
-        other => return Err(FollowError::Rejected(other)),
-    };
-    let partitions = response
-        .partitions
-        .into_iter()
-        .map(decode_partition)
-        .collect();
-    Ok(DecodedFetch { end, partitions })
+    DecodedFetch::of(FetchResponse::decode(response.body, response.version)?)
 }
 
 fn decode_partition(partition: FetchedPartition) -> (PartitionKey, PartitionResponse, Bytes) {
@@ -187,15 +207,18 @@ pub(super) fn offsets(bytes: &Bytes) -> Option<(Offset, Offset)> {
     Some((first.base_offset, last.next_offset()))
 }
 
-/// Requests the leader's log start and end offsets.
-pub(super) async fn bounds(
+/// Requests the leader's log start and end offsets. A consumer has no `replica` id.
+///
+/// # Errors
+/// If a request fails or is rejected.
+pub async fn bounds(
     leader: &Connector,
-    replica: FetchingReplica,
+    replica: BrokerId,
     topic: &str,
     index: i32,
     epoch: LeaderEpoch,
 ) -> Result<(Offset, Offset), FollowError> {
-    let list = |timestamp| list_offset(leader, replica.id, (topic, index), epoch, timestamp);
+    let list = |timestamp| list_offset(leader, replica, (topic, index), epoch, timestamp);
     // Two requests, because one may not list a partition twice.
     Ok((list(EARLIEST).await?, list(LATEST).await?))
 }

@@ -3,6 +3,7 @@
 use actix::prelude::*;
 
 use super::ReplicaFetchers;
+use super::actor::FetcherActor;
 use super::replica_fetcher::ReplicaFetcher;
 
 /// Makes every fetcher panic.
@@ -20,7 +21,7 @@ impl Handler<Panic> for ReplicaFetchers {
     }
 }
 
-impl Handler<Panic> for ReplicaFetcher {
+impl Handler<Panic> for FetcherActor<ReplicaFetcher> {
     type Result = ();
 
     fn handle(&mut self, _: Panic, _: &mut Context<Self>) {

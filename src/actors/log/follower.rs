@@ -1,6 +1,8 @@
 //! The follower operations of a log: appending the leader's batches, and truncating.
 //!
-//! Sent by the partition actor. Invariants: an operation runs only in the leader epoch for which it
+//! Sent by the partition actor, also on a leader that copies from a mirror's source.
+//!
+//! Invariants: an operation runs only in the leader epoch for which it
 //! was decided, fetched batches are appended only at the offset from which they were fetched, and
 //! a rejected operation changes nothing.
 
@@ -11,7 +13,7 @@ use actix::prelude::*;
 use super::free_space::Writer;
 use super::lifecycle::unlink_later;
 use super::messages::{
-    FollowerReply, FromLog, NotFollowed, ReadPosition, Replicate, Replicated, Truncate,
+    FollowerReply, FromLog, LeadMirror, NotFollowed, ReadPosition, Replicate, Replicated, Truncate,
     transactions_of,
 };
 use super::truncation_checkpoint::resuming;
@@ -20,6 +22,7 @@ use crate::runtime::gather::Slot;
 
 use milena_replication::{Leadership, Role, Transactions, Truncation};
 use milena_storage::{AppendError, DeletedFiles, Log, StorageError};
+use milena_telemetry::record_metrics::AppendedRecords;
 use milena_telemetry::topic_metrics::TopicCount;
 use milena_wire::model::{LeaderEpoch, Offset, Timestamp};
 use milena_wire::record::{BatchHeader, batches};
@@ -51,7 +54,11 @@ pub(super) enum StepResult {
 
 impl LogActor {
     pub(super) fn follows_in(&self, epoch: LeaderEpoch) -> bool {
-        let role = Role::Follower;
+        let role = if self.is_mirroring {
+            Role::Leader
+        } else {
+            Role::Follower
+        };
         !self.retired && self.leadership == Some(Leadership { role, epoch })
     }
 
@@ -69,6 +76,23 @@ impl LogActor {
                     self.lend_to_disk_thread(ctx);
                 }
             }
+        }
+    }
+
+    /// A mirror's leader counts its records as if they were produced.
+    fn count_replicated(&self, stored: &milena_storage::Replicated) {
+        let topic = self.gauges.topic();
+        if self.is_mirroring {
+            let appended = AppendedRecords {
+                batches: stored.batches,
+                records: stored.records,
+                bytes: stored.bytes as u64,
+                ..AppendedRecords::default()
+            };
+            topic.appended(appended);
+            self.device.metrics().records.appended(appended);
+        } else {
+            topic.add(TopicCount::ReplicationBytesIn, stored.bytes as u64);
         }
     }
 
@@ -110,8 +134,7 @@ impl LogActor {
                 }
                 self.device.note_written();
                 self.written_to = true;
-                let topic = self.gauges.topic();
-                topic.add(TopicCount::ReplicationBytesIn, stored.bytes as u64);
+                self.count_replicated(&stored);
                 replicated.flush_owed |= unflushed_messages >= self.config.flush_messages;
                 let owed = replicated.flush_owed.then_some(replicated.end);
                 self.notify_partition(FromLog::Replicated(replicated));
@@ -139,6 +162,18 @@ impl LogActor {
                 self.count_truncation(end, ctx);
             }
         }
+    }
+}
+
+impl Handler<LeadMirror> for LogActor {
+    type Result = ();
+
+    fn handle(&mut self, LeadMirror(epoch): LeadMirror, ctx: &mut Context<Self>) {
+        let role = Role::Leader;
+        self.leadership = Some(Leadership { role, epoch });
+        self.is_mirroring = true;
+        let lead = move |log: &mut Log| StepResult::Led(epoch, log.log_end_offset());
+        self.take_step(false, Box::new(lead), ctx);
     }
 }
 
@@ -186,7 +221,11 @@ impl Handler<Replicate> for LogActor {
             || first.is_some_and(|first| self.makes_files_for(first, bytes.len()));
         let is_flush_requested = self.flush.is_requested_by(&bytes);
         let device = Arc::clone(&self.device);
+        let is_mirrored = self.is_mirroring && !bytes.is_empty();
         let step = move |log: &mut Log| {
+            if is_mirrored && !device.space().has_room_for_mirror(bytes.len()) {
+                return StepResult::Refused(NotFollowed::NoRoom, slot);
+            }
             let start = log.log_end_offset();
             if start != from {
                 // The log accepts gaps, which compaction leaves, and so cannot detect this itself.

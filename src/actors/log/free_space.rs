@@ -138,6 +138,12 @@ impl FreeSpace {
         Ok(level)
     }
 
+    /// Whether twice the floor remains after a mirror has written `bytes`.
+    pub(super) fn has_room_for_mirror(&self, bytes: usize) -> bool {
+        // The write itself reports a broken disk.
+        !self.has_floor() || self.measure().map_or(true, |it| it.leaves(8, bytes as u64))
+    }
+
     /// Fails like a full disk unless `writer` may write `bytes` now.
     pub(crate) fn admit(
         &self,

@@ -138,6 +138,9 @@ pub enum NotFollowed {
     /// The log has changed since the batches were requested.
     #[error("the batches were fetched from offset {from}, but the log now ends at {log_end}")]
     Moved { from: Offset, log_end: Offset },
+    /// A mirror stops before producers would be rejected.
+    #[error("the disk is nearly full, and the rest is kept for local topics")]
+    NoRoom,
     /// The log rejected the operation or failed.
     #[error(transparent)]
     Log(#[from] AppendError),
@@ -153,6 +156,12 @@ pub struct Reconfigure(pub Arc<LogConfig>);
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct ChangeRole(pub Leadership);
+
+/// Makes the log that of a mirror partition's leader in this epoch. It then appends the source's
+/// batches like a follower, and does not record the epoch, which has no batches.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub struct LeadMirror(pub LeaderEpoch);
 
 /// Registers the partition that receives the log's events.
 #[derive(Message)]

@@ -72,6 +72,12 @@ pub enum WriteError {
         "the topic's idempotent producers have used up their share of milena.producer.state.bytes.max; raise it, or wait until idle producers expire"
     )]
     ProducerStateFull,
+    /// The partition copies the records of another cluster. Nothing was stored.
+    #[error("the topic is a read-only mirror; write to its source, or promote it")]
+    ReadOnlyMirror,
+    /// The partition is a mirror that is about to become writable. Nothing was stored.
+    #[error("the topic is a mirror whose promotion has not finished")]
+    BeingPromoted,
     /// The batch was appended locally but did not meet its `acks`. Never [`WriteOutcome::Done`].
     #[error("{0}")]
     Ended(WriteOutcome),

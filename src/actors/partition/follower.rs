@@ -7,7 +7,7 @@
 use actix::prelude::*;
 
 use super::PartitionActor;
-use super::messages::{FetchedBy, LogStartMoved};
+use super::messages::{FetchedBy, LogStartMoved, PartitionRequest};
 use crate::log::messages::{
     FollowerReply, MoveLogStart, ReadPosition, Replicate, Replicated, Truncate,
 };
@@ -55,6 +55,9 @@ impl Handler<Replicate> for PartitionActor {
     type Result = ();
 
     fn handle(&mut self, replicate: Replicate, ctx: &mut Context<Self>) {
+        if self.mirror.is_some() && !self.admits_copy(&replicate, ctx) {
+            return replicate.refuse();
+        }
         self.partition.handle_leader_offsets(
             replicate.epoch,
             replicate.high_watermark,
@@ -70,6 +73,10 @@ impl Handler<Truncate> for PartitionActor {
     type Result = ();
 
     fn handle(&mut self, truncate: Truncate, _: &mut Context<Self>) {
+        // The log of a mirror's leader would accept it.
+        if self.partition.check_leader(None).is_ok() {
+            return truncate.refuse();
+        }
         self.log.do_send(truncate);
     }
 }
@@ -89,6 +96,10 @@ impl PartitionActor {
             self.partition.handle_transactions(transactions);
         }
         self.bytes_uncommitted = self.bytes_uncommitted.saturating_add(bytes);
+        if let Some(mirror) = self.mirror.as_mut().filter(|_| self.partition.is_led()) {
+            mirror.awaited_commit = start;
+            self.note_waiting_followers();
+        }
         self.partition
             .handle_appended(start, end, flush_owed, None, &mut self.effects);
         self.reply_when_stored(end, slot, ctx);
@@ -182,6 +193,10 @@ impl PartitionActor {
 
     /// Sends the replies whose batches satisfy the flush policy.
     pub(super) fn send_stored_replies(&mut self) {
+        let awaited_commit = self.mirror.as_ref().map(|it| it.awaited_commit);
+        if awaited_commit.is_some_and(|offset| offset > self.partition.high_watermark()) {
+            return;
+        }
         while let Some((end, slot)) = self
             .pending_replies
             .next(self.partition.stored_end_offset())

@@ -28,6 +28,7 @@ use super::replica_gauges::{ReplicaGauges, ReplicaState};
 use super::shutdown::close_all;
 use crate::log::device::DirectoryFailed;
 use crate::runtime::gather::gather;
+use crate::runtime::gather::{Slot, reply_to};
 use crate::runtime::unfinished::unfinished;
 use milena_metadata::Image;
 use milena_random::SplitMix64;
@@ -302,6 +303,20 @@ impl PartitionRouter {
         };
         self.send(vec![(key, request)]);
         views.all().await.pop()??.ok()
+    }
+
+    /// Sends one request and returns its reply, or `None` if the partition is offline or deleted.
+    pub async fn call<M, A>(
+        &self,
+        key: PartitionKey,
+        request: impl FnOnce(Slot<A>) -> M,
+    ) -> Option<A>
+    where
+        M: PartitionRequest,
+        PartitionActor: Handler<M>,
+        <PartitionActor as Actor>::Context: ToEnvelope<PartitionActor, M>,
+    {
+        reply_to(|slot| self.send(vec![(key, request(slot))])).await
     }
 
     /// Returns a future that completes when the partition is no longer being opened.

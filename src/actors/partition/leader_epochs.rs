@@ -6,12 +6,22 @@
 use super::host::PartitionRouter;
 use super::lookup::{find, tiered_log};
 use super::messages::{PartitionKey, View};
+use super::mirror::end_of_epoch;
 use milena_storage::leader_epochs::LeaderEpochs;
 use milena_tier::{Manifest, TierError};
 use milena_wire::model::share::{EPOCH_STARTS_MAX, EpochStarts, TIERED_EPOCHS};
 use milena_wire::model::{LeaderEpoch, Offset, TopicPartition};
 
 impl View {
+    /// Returns the epoch in which a record at `offset` would be appended. A mirror knows only that
+    /// of the record before it.
+    pub fn epoch_of_next(&self, offset: Offset) -> LeaderEpoch {
+        if self.is_copy {
+            return self.log.epoch_for(offset + -1).unwrap_or(LeaderEpoch::NONE);
+        }
+        self.leader_epoch
+    }
+
     /// Returns the largest epoch at or below `epoch` and its end offset. `manifest` is awaited only
     /// if that offset is in the tier. As in Kafka, an epoch below -1 ends at the start of the log.
     ///
@@ -25,7 +35,7 @@ impl View {
         if epoch < LeaderEpoch::NONE {
             return Ok(Some((epoch, self.log_start_offset)));
         }
-        let local = self.log.end_offset_for_epoch(epoch);
+        let local = end_of_epoch(&self.log, epoch, self.is_copy);
         let may_end_earlier = local.is_some_and(|(_, end)| end <= self.log.log_start_offset());
         let Some(remote) = self.remote.filter(|_| may_end_earlier) else {
             return Ok(local);

@@ -8,11 +8,12 @@ use actix::prelude::*;
 
 use super::PartitionActor;
 use super::messages::{
-    Append, ForwardMarkersTo, Marker, PartitionRequest, WriteForwardedMarker, WriteMarker,
+    Append, AppendInfo, ForwardMarkersTo, Marker, PartitionRequest, WriteForwardedMarker,
+    WriteMarker,
 };
 use crate::log::messages::{AppendMarker, AppendToLog};
 use milena_replication::Acks;
-use milena_wire::model::{CONSUMER_OFFSETS, Timestamp};
+use milena_wire::model::{CONSUMER_OFFSETS, Offset, Timestamp};
 use milena_wire::record::{EndTransactionMarker, Scratch, ValidBatch};
 
 /// The first transaction version that bumps the producer epoch at the end of each transaction.
@@ -98,6 +99,19 @@ impl PartitionActor {
             return;
         };
         let append = append(batch);
+        if self.mirror.is_some() {
+            // No local transaction has records here. An operator's marker has no coordinator.
+            let is_needless = self.partition.is_led() && marker.coordinator_epoch >= 0;
+            let nothing = AppendInfo {
+                base_offset: Offset::NONE,
+                log_append_time: Timestamp::NONE,
+                log_start_offset: self.reader.log_start_offset(),
+            };
+            let reply = is_needless.then_some(nothing);
+            return append
+                .slot
+                .reply(reply.ok_or_else(|| self.mirror_refusal()));
+        }
         // A marker needs `min.insync.replicas` like the records it commits, even if the caller does
         // not wait for the commit.
         match self

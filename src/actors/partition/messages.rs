@@ -174,6 +174,8 @@ pub struct View {
     pub threads: DiskThreads,
     /// Set while the log may have lost segments.
     pub(crate) gap_guard: Option<Arc<PartitionGauges>>,
+    /// Whether the log is that of a mirror, and so has no batches of `leader_epoch`.
+    pub(crate) is_copy: bool,
 }
 
 impl View {

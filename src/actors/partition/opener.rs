@@ -41,6 +41,7 @@ use milena_replication::{Assignment, PartitionConfig};
 use milena_storage::log_dir::DirectoryRole;
 use milena_storage::{Log, StorageError};
 use milena_telemetry::metrics::Metrics;
+use milena_wire::model::mirror::PartitionState;
 use milena_wire::model::{BrokerId, DirectoryId, LOST_DIRECTORY, TopicPartition, Uuid};
 
 /// The minimum number of jobs into which a large batch is split, so that all threads of the
@@ -129,9 +130,7 @@ impl OpeningJob {
 /// A partition that is to be opened.
 struct PartitionSite {
     key: PartitionKey,
-    assignment: Assignment,
-    config: PartitionConfig,
-    tier: Option<Box<TierAssignment>>,
+    metadata: Reassign,
     /// The replica's directory according to the metadata.
     recorded: DirectoryId,
     log: LogLoader,
@@ -146,7 +145,7 @@ impl PartitionSite {
         if device.is_offline() && is_assigned {
             Some(device.id())
         } else {
-            (self.assignment.replicas.len() > 1).then_some(LOST_DIRECTORY)
+            (self.metadata.assignment.replicas.len() > 1).then_some(LOST_DIRECTORY)
         }
     }
 }
@@ -158,11 +157,7 @@ impl HostedPartition {
         if self.dir().logs.reconfigure(&self.name, &rules.log) {
             self.log.do_send(Reconfigure(Arc::clone(&rules.log)));
         }
-        self.partition.do_send(Reassign {
-            assignment: assignment(partition),
-            config: config(rules, partition),
-            tier: tier(rules, partition),
-        });
+        self.partition.do_send(reassign(rules, partition));
     }
 
     /// Reports the replica's directory to the controller if the metadata has another one, or none.
@@ -351,9 +346,7 @@ impl PartitionOpener {
             let rules = rules.of(topic);
             let site = PartitionSite {
                 key,
-                assignment: assignment(partition),
-                config: config(rules, partition),
-                tier: tier(rules, partition),
+                metadata: reassign(rules, partition),
                 recorded,
                 log: LogLoader {
                     dir: Arc::clone(&location.dir),
@@ -462,12 +455,12 @@ impl PartitionOpener {
         let mut log = loaded.log;
         let unchecked = loaded
             .unchecked
-            .filter(|_| site.assignment.replicas.len() > 1);
+            .filter(|_| site.metadata.assignment.replicas.len() > 1);
         let LogLoader {
             dir, name, config, ..
         } = site.log;
-        let rules = site.config;
-        let (assignment, reassign) = first_assignment(&log, site.assignment, rules, site.tier);
+        let rules = site.metadata.config;
+        let (assignment, reassign) = first_assignment(&log, site.metadata);
         let machine = machine::load(
             &mut log,
             self.broker,
@@ -553,22 +546,22 @@ fn config(rules: &TopicConfig, partition: &PartitionImage) -> PartitionConfig {
 
 /// Returns the assignment with which a replica starts, and the message that must follow. A replica
 /// takes its role only after it has compared its log with the tier and with the leader epoch.
-fn first_assignment(
-    log: &Log,
-    assignment: Assignment,
-    config: PartitionConfig,
-    tier: Option<Box<TierAssignment>>,
-) -> (Assignment, Option<Reassign>) {
-    if tier.is_none() && epoch_ahead(&log.reader(), &assignment).is_none() {
-        return (assignment, None);
+fn first_assignment(log: &Log, metadata: Reassign) -> (Assignment, Option<Reassign>) {
+    let is_plain = metadata.tier.is_none() && metadata.mirror.is_none();
+    if is_plain && epoch_ahead(&log.reader(), &metadata.assignment).is_none() {
+        return (metadata.assignment, None);
     }
-    let first = without_leader(assignment.clone());
-    let reassign = Reassign {
-        assignment,
-        config,
-        tier,
-    };
-    (first, Some(reassign))
+    (without_leader(metadata.assignment.clone()), Some(metadata))
+}
+
+fn reassign(rules: &TopicConfig, partition: &PartitionImage) -> Reassign {
+    let mirror = partition.mirror.clone();
+    Reassign {
+        assignment: assignment(partition),
+        config: config(rules, partition),
+        tier: tier(rules, partition),
+        mirror: mirror.filter(|it| !matches!(it.state, PartitionState::Promoted(_))),
+    }
 }
 
 /// Returns the tiering metadata of a partition that is tiered, or may have objects in the store.

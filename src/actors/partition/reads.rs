@@ -13,6 +13,7 @@ use super::PartitionActor;
 use super::cold_read::{ColdRead, PlannedRead, aborted_in, skips_gap};
 use super::lookup::tiered_log;
 use super::messages::{FetchingReplica, Read, ReadFailure, ReadReply};
+use super::mirror::end_of_epoch;
 use super::session_watch::WatchedBy;
 use milena_metadata::BrokerImage;
 use milena_replication::{FetchRefusal, FollowerFetch, Reader, diverging_epoch};
@@ -339,7 +340,7 @@ impl PartitionActor {
         let Some(last_epoch) = last_fetched_epoch else {
             return Ok(None);
         };
-        let known = self.reader.end_offset_for_epoch(last_epoch);
+        let known = end_of_epoch(&self.reader, last_epoch, self.is_copy());
         let log_start_offset = self.reader.log_start_offset();
         match known.filter(|(epoch, _)| *epoch != LeaderEpoch::NONE) {
             Some(found) if offset >= log_start_offset => {

@@ -48,7 +48,7 @@ pub struct ResumeFromTier {
 
 /// The reason why a follower's log was not restarted at the end of the tier.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum ResumeError {
+pub enum ResumeError {
     #[error("the records are in remote storage, but this broker's metadata does not show that yet")]
     NotInMetadata,
     #[error(transparent)]
@@ -257,6 +257,7 @@ impl PartitionActor {
             assignment: deferred.assignment,
             config: deferred.config,
             tier: Some(Box::new(tier)),
+            mirror: self.mirror.as_ref().map(|it| Arc::clone(&it.metadata)),
         };
         self.handle(reassign, ctx);
     }

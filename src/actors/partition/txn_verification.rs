@@ -16,7 +16,7 @@ use milena_coordination::transaction::messages::TransactionError;
 use milena_replication::AppendRefusal;
 use milena_replication::first_sequences::FirstSequences;
 use milena_replication::txn_verification::{Admission, TxnVerification};
-use milena_wire::model::{ProducerEpoch, ProducerId, TopicPartition};
+use milena_wire::model::{Moment, ProducerEpoch, ProducerId, TopicPartition};
 
 /// Requests that the coordinator verify that a transaction includes a partition, or add it.
 #[derive(Message)]
@@ -90,11 +90,21 @@ impl Verification {
         self.gate.handle_marker(producer, epoch, marker.is_raised())
     }
 
+    /// Records a batch that may be rejected, so that its successor does not overtake its retry.
+    pub(super) fn note_attempt(&mut self, append: &Append, now: Moment) {
+        let header = &append.batch.header;
+        let producer = (header.producer_id, header.producer_epoch);
+        if header.has_producer_id() {
+            self.first_sequences
+                .note(producer, header.base_sequence, now);
+        }
+    }
+
     /// The highest sequence at which a batch may start if the log does not know its producer.
     ///
     /// Under transaction version 2 every transaction has a new epoch, and so starts at zero.
     pub(super) fn first_sequence_max(&self, append: &Append) -> Option<i32> {
-        if append.transaction.as_ref()?.adds {
+        if append.transaction.as_ref().is_some_and(|it| it.adds) {
             return Some(0);
         }
         let header = &append.batch.header;
@@ -121,8 +131,7 @@ impl PartitionActor {
         let header = &append.batch.header;
         let producer = (header.producer_id, header.producer_epoch);
         if !transaction.adds {
-            let sequences = &mut self.verifying.first_sequences;
-            sequences.note(producer, header.base_sequence, self.clock.now());
+            self.verifying.note_attempt(&append, self.clock.now());
         }
         let Some(verifier) = &self.verifying.verifier else {
             return self.send_to_log(append);

@@ -111,6 +111,13 @@ pub fn gather<T>(count: usize) -> (Vec<Slot<T>>, Gathered<T>) {
     (slots, Gathered(gathered))
 }
 
+/// Passes a slot to `send`, and returns its reply, or `None` if it is dropped.
+pub async fn reply_to<T>(send: impl FnOnce(Slot<T>)) -> Option<T> {
+    let (done, reply) = oneshot::channel();
+    send(Slot(Some(Target::One(done))));
+    Gathered(reply).all().await.pop().flatten()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

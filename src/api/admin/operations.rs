@@ -56,7 +56,8 @@ fn serve(
     })
 }
 
-fn encode(correlation_id: i32, response: &OperationResponse) -> Option<Reply> {
+/// Encodes the response to one of Milena's own requests whose bodies are JSON.
+pub(super) fn encode(correlation_id: i32, response: &impl serde::Serialize) -> Option<Reply> {
     let body = serde_json::to_vec(response).ok()?;
     let mut head = BytesMut::with_capacity(8);
     head.put_i32(i32::try_from(body.len() + 4).ok()?);

@@ -340,8 +340,10 @@ impl Audited for AlterPartitionReassignmentsRequest {
 
 impl Audited for OffsetCommitRequest {
     /// A reset is a commit without a member, which consumers that assign partitions send too.
-    fn is_change(&self, _: &Connection) -> bool {
+    /// Mirrors send one every few seconds.
+    fn is_change(&self, connection: &Connection) -> bool {
         self.generation_id_or_member_epoch < 0
+            && !crate::authorization::is_mirror(&connection.principal(), &connection.client_host)
     }
 
     fn describe(&self, response: &OffsetCommitResponse, to: &mut Recorder<'_>) {

@@ -44,6 +44,7 @@ pub(crate) async fn handle(
             }
             Ok(topic)
                 if is_only_compacted(gateway, &image, topic)
+                    || image.is_mirrored(&topic.id)
                     || is_protected(&image, &topic.name) =>
             {
                 Err(ErrorCode::PolicyViolation)

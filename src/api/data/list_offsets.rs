@@ -195,7 +195,10 @@ impl Lookup<'_> {
     async fn find(&self) -> Result<Option<Place>, ErrorCode> {
         let Lookup { view, options, .. } = self;
         let at = |offset: Offset| {
-            let epoch = view.log.epoch_for(offset).unwrap_or(view.leader_epoch);
+            let epoch = view
+                .log
+                .epoch_for(offset)
+                .unwrap_or_else(|| view.epoch_of_next(offset));
             (Timestamp::NONE, offset, epoch)
         };
         let bound = match (options.replica, options.committed_only) {
@@ -213,7 +216,7 @@ impl Lookup<'_> {
         let local_start = view.local_start_offset.max(view.log_start_offset);
         match (self.timestamp, options.version) {
             (LATEST, _) if has_stale_high_watermark => Err(not_settled(options.version)),
-            (LATEST, _) => Ok(Some((Timestamp::NONE, bound, view.leader_epoch))),
+            (LATEST, _) => Ok(Some((Timestamp::NONE, bound, view.epoch_of_next(bound)))),
             (EARLIEST, _) if view.log_start_offset < local_start => {
                 let epoch = self.cold_epoch(view.log_start_offset).await;
                 let epoch = epoch.unwrap_or(LeaderEpoch::NONE);

@@ -15,7 +15,9 @@ const BLOCK_LENGTH: i32 = 1000;
 /// one, which wastes ids but is harmless.
 pub(crate) async fn next_producer_id(gateway: &Gateway) -> Result<i64, ErrorCode> {
     let ids = &gateway.data.producer_ids;
-    if let Some(id) = ids.take() {
+    // The producers of a mirror's source may have the ids of an older block.
+    let lowest = gateway.image.load().mirrors.skipped_producer_ids.end;
+    if let Some(id) = ids.take().filter(|id| *id >= lowest) {
         return Ok(id);
     }
     let request = Request::AllocateProducerIds {

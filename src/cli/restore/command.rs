@@ -191,6 +191,12 @@ fn omissions(contents: &Contents) -> String {
             "not restored: {count} SCRAM credentials; create those of the brokers and of an administrator with --add-scram"
         );
     }
+    for name in backup.mirrors.keys() {
+        let _ = writeln!(
+            notes,
+            "not restored: the credentials of the mirror {name}, which is paused; continue it with --alter, --start and --resume, or end it with --stop"
+        );
+    }
     if backup.delegation_tokens > 0 {
         let count = backup.delegation_tokens;
         let _ = writeln!(notes, "not restored: {count} delegation tokens");

@@ -1,15 +1,20 @@
 //! Translates the contents of an object store into the metadata and group offsets of a new cluster.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use super::{Contents, TopicContents};
 use milena_actors::tiering::remote_log_of;
 use milena_client::OffsetAndMetadata;
 use milena_metadata::controller::PENDING_FACTOR;
+use milena_metadata::mirrors::{Mirror, MirrorPartition};
 use milena_metadata::{ConfigResource, MetadataRecord, ResourceKind};
 use milena_server::backup::{GroupBackup, OffsetBackup};
 use milena_wire::CollectTree as _;
-use milena_wire::model::{BrokerId, Offset, TopicPartition, UNASSIGNED_DIRECTORY, is_internal};
+use milena_wire::model::mirror::{PartitionState, TopicMode};
+use milena_wire::model::{
+    BrokerId, Offset, Timestamp, TopicPartition, UNASSIGNED_DIRECTORY, is_internal,
+};
 
 /// The leader epochs and producer ids that are skipped, because the old cluster may have used them
 /// after its last backup.
@@ -30,6 +35,7 @@ pub(super) fn metadata_records(contents: &Contents, node: BrokerId) -> Vec<Metad
     for topic in &contents.topics {
         add_topic(topic, node, &mut records);
     }
+    add_mirrors(contents, &mut records);
     // The internal topics do not exist yet.
     for (name, factor) in backup.replication_factors.iter().filter(|it| *it.1 > 1) {
         if !is_internal(name) {
@@ -103,6 +109,45 @@ fn add_topic(contents: &TopicContents, node: BrokerId, records: &mut Vec<Metadat
                 log,
             });
         }
+    }
+}
+
+/// Adds the mirrors so that they copy nothing, because they may have been promoted since the backup.
+fn add_mirrors(contents: &Contents, records: &mut Vec<MetadataRecord>) {
+    let backup = &contents.backup;
+    let Range { start, end } = backup.skipped_producer_ids;
+    records.extend((start < end).then_some(MetadataRecord::SkippedProducerIds { start, end }));
+    records.extend(
+        backup
+            .mirrors
+            .iter()
+            .map(|(name, mirror)| MetadataRecord::Mirror {
+                name: name.clone(),
+                mirror: Some(Box::new(Mirror {
+                    rules: Vec::new(),
+                    promotions: Vec::new(),
+                    ..mirror.clone()
+                })),
+            }),
+    );
+    for restored in &contents.topics {
+        let Some(mut origin) = restored.topic.mirror.clone() else {
+            continue;
+        };
+        origin.mode = TopicMode::Paused;
+        let topic_id = restored.topic.id;
+        let topic = Some(origin);
+        records.push(MetadataRecord::MirrorTopic { topic_id, topic });
+        records.extend((0..restored.partition_count()).map(|partition| {
+            MetadataRecord::MirrorPartition {
+                topic_id,
+                partition,
+                mirror: Some(Box::new(MirrorPartition {
+                    state: PartitionState::Copying,
+                    started: Timestamp(backup.time_ms),
+                })),
+            }
+        }));
     }
 }
 

@@ -431,8 +431,7 @@ impl Call {
     }
 }
 
-/// Sends a request once. OffsetCommit and OffsetFetch are capped at version 9, because version 10
-/// identifies topics by id instead of by name.
+/// Sends a request once, in a version that identifies topics by name instead of by id.
 async fn send<R: RequestResponsePair>(
     connector: &Connector,
     timeout: Duration,
@@ -440,9 +439,8 @@ async fn send<R: RequestResponsePair>(
 ) -> Result<R::Response, CallError> {
     let api_key = <R as Request>::API_KEY.value();
     let versions = match api_key {
-        api_key::OFFSET_COMMIT => (2, 9),
-        // Versions before 8 use a different, single-group layout.
-        api_key::OFFSET_FETCH => (8, 9),
+        api_key::OFFSET_COMMIT | api_key::OFFSET_FETCH => (2, 9),
+        api_key::FETCH => (4, 12),
         _ => supported_versions(api_key).unwrap_or_default(),
     };
     send_with_versions(connector, versions, timeout, build).await

@@ -17,8 +17,13 @@ use milena_wire::protocol::messages::offset_delete_request::{
 };
 use milena_wire::protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use milena_wire::protocol::messages::{
-    OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest,
+    OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest, OffsetFetchResponse,
 };
+
+/// The first version of OffsetFetch that can wait for transactions.
+const REQUIRE_STABLE_FROM: i16 = 7;
+/// The first version of OffsetFetch with a list of groups.
+const GROUPS_FROM: i16 = 8;
 
 impl Admin {
     /// Returns all committed offsets of each group. A group that does not exist has no offsets.
@@ -31,7 +36,11 @@ impl Admin {
     ) -> impl Future<
         Output = Result<Each<String, BTreeMap<TopicPartition, OffsetAndMetadata>>, ClientError>,
     > {
-        self.call(async |call| Ok(call.each(group_ids, committed).await))
+        self.call(async |call| {
+            Ok(call
+                .each(group_ids, |call, id| committed(call, id, false))
+                .await)
+        })
     }
 
     /// Overwrites the committed offsets of an empty group. The group is created if it does not
@@ -109,44 +118,61 @@ impl Admin {
     }
 }
 
-async fn committed(
+/// Returns a group's offsets. With `is_stable`, the offsets of an open transaction are an error.
+pub(super) async fn committed(
     call: Call,
     group_id: String,
+    is_stable: bool,
 ) -> Result<BTreeMap<TopicPartition, OffsetAndMetadata>, ClientError> {
     let name = group_id.clone();
-    let build = move |_| {
-        let group = message!(OffsetFetchRequestGroup {
-            group_id: name.into(),
-            topics: None,
+    let build = move |version| {
+        let mut request = message!(OffsetFetchRequest {
+            require_stable: is_stable && version >= REQUIRE_STABLE_FROM,
         });
-        message!(OffsetFetchRequest {
-            groups: vec![group]
-        })
+        if version >= GROUPS_FROM {
+            request.groups.push(message!(OffsetFetchRequestGroup {
+                group_id: name.into(),
+                topics: None,
+            }));
+        } else {
+            request.group_id = name.into();
+            request.topics = None;
+        }
+        request
+    };
+    let error = |response: &OffsetFetchResponse| {
+        let group = response.groups.first();
+        group.map_or(response.error_code, |group| group.error_code)
     };
     let key = (CoordinatorType::Group, &*group_id);
     let (_, response) = call
-        .send_to_coordinator(key, Intent::ReadOnly, build, |response| {
-            response.groups.first().map(|group| group.error_code)
-        })
+        .send_to_coordinator(key, Intent::ReadOnly, build, |it| Some(error(it)))
         .await?;
-    let group = response.groups.into_iter().next().unwrap_or_default();
-    ClientError::check_response(group.error_code, None)?;
+    ClientError::check_response(error(&response), None)?;
     let mut offsets = BTreeMap::new();
-    for topic in group.topics {
-        for found in topic.partitions {
-            ClientError::check_response(found.error_code, None)?;
-            if found.committed_offset < 0 {
-                continue;
+    // The two layouts have different types with the same fields.
+    macro_rules! add {
+        ($topics:expr) => {
+            for topic in $topics {
+                for found in topic.partitions {
+                    ClientError::check_response(found.error_code, None)?;
+                    let committed = OffsetAndMetadata {
+                        offset: Offset(found.committed_offset),
+                        leader_epoch: LeaderEpoch(found.committed_leader_epoch),
+                        metadata: found.metadata.as_deref().unwrap_or_default().to_owned(),
+                    };
+                    if committed.offset >= Offset::ZERO {
+                        offsets.insert(
+                            TopicPartition::new(&*topic.name, found.partition_index),
+                            committed,
+                        );
+                    }
+                }
             }
-            let committed = OffsetAndMetadata {
-                offset: Offset(found.committed_offset),
-                leader_epoch: LeaderEpoch(found.committed_leader_epoch),
-                metadata: found.metadata.as_deref().unwrap_or_default().to_owned(),
-            };
-            let tp = TopicPartition::new(&*topic.name, found.partition_index);
-            offsets.insert(tp, committed);
-        }
+        };
     }
+    add!(response.topics);
+    add!(response.groups.into_iter().flat_map(|group| group.topics));
     Ok(offsets)
 }
 

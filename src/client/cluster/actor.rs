@@ -48,7 +48,7 @@ impl ClusterHandle {
         let begin = move |_: &mut Context<ClusterActor>| {
             ClusterActor(Cluster::new(actor_context, settings))
         };
-        let actor = ClusterActor::start_in_arbiter(context.thread.arbiter(), begin);
+        let actor = context.thread.start_actor(begin);
         ClusterHandle { actor, context }
     }
 

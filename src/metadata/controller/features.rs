@@ -13,10 +13,11 @@ use serde::{Deserialize, Serialize};
 use super::Planner;
 use crate::access_rules::{self, RULES_LEVEL};
 use crate::image::Image;
+use crate::mirrors::MirrorsImage;
 use crate::operations_image::OperationsImage;
 use crate::records::MetadataRecord;
 use crate::refusal::Refusal;
-use milena_wire::model::operations;
+use milena_wire::model::{mirror, operations};
 
 pub const METADATA_VERSION: &str = "metadata.version";
 
@@ -95,15 +96,29 @@ const ELR_VERSION: &str = "eligible.leader.replicas.version";
 /// Milena's own feature, whose level specifies the metadata records that every node can read.
 /// Unset, it allows the records of stored format 2. Level 1 adds reassignments and eligible leader
 /// replicas; level 2 adds ACLs, credentials, quotas and delegation tokens; level 3 adds tiered
-/// storage; level 4 adds broker modes and rebalances; level 5 adds the [`access_rules`].
+/// storage; level 4 adds broker modes and rebalances; level 5 adds the [`access_rules`]; level 6
+/// adds mirrors.
 pub const RECORDS_VERSION: &str = "milena.metadata.version";
-pub const RECORDS_VERSION_MAX: i16 = 5;
+pub const RECORDS_VERSION_MAX: i16 = 6;
 
 /// Returns the level of [`RECORDS_VERSION`]. Check it on the planned image before writing a record
 /// that needs a level above 1. Every cluster with a registered broker is at level 1 or higher.
 pub fn records_level(image: &Image) -> i16 {
     let level = image.features.get(RECORDS_VERSION);
     level.copied().unwrap_or_default()
+}
+
+/// Checks that [`RECORDS_VERSION`] has at least the level `needed`.
+pub(crate) fn require_level(image: &Image, needed: i16) -> Result<(), Refusal> {
+    let level = records_level(image);
+    if level >= needed {
+        return Ok(());
+    }
+    Err(Refusal::UnsupportedVersion(format!(
+        "This operation needs {RECORDS_VERSION} {needed}, and the cluster is at {level}. When every \
+         node runs this release or a later one, run: milena features upgrade --feature \
+         {RECORDS_VERSION}={needed}"
+    )))
 }
 
 /// The supported features, each with its lowest and highest level. A new cluster starts at the
@@ -181,7 +196,11 @@ impl Planner<'_, '_> {
     /// level.
     fn downgrade_obstacle(&self, loses: impl Fn(i16) -> bool) -> Option<&'static str> {
         Some(
-            if loses(operations::LEVEL) && self.image().operations != OperationsImage::default() {
+            if loses(mirror::LEVEL) && self.image().mirrors != MirrorsImage::default() {
+                "The cluster has or has had a mirror, whose records nodes at that level cannot read."
+            } else if loses(operations::LEVEL)
+                && self.image().operations != OperationsImage::default()
+            {
                 "The cluster has records of a rebalance or of maintenance mode, which nodes at that level cannot read."
             } else if loses(REMOTE_LOGS_LEVEL) && self.uses_tiering() {
                 "The cluster has topics that use or have used tiered storage, which nodes at that level cannot read."

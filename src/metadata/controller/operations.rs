@@ -24,7 +24,7 @@ pub use loads::{LoadReport, LoadSummary};
 pub use pending_factors::{PENDING_FACTOR, pending_factors};
 
 use super::Planner;
-use super::features::{RECORDS_VERSION, records_level};
+use super::features::require_level;
 use crate::image::Image;
 use crate::refusal::Refusal;
 use milena_wire::model::BrokerId;
@@ -54,15 +54,7 @@ pub(super) struct OperationsState {
 /// # Errors
 /// [`Refusal::UnsupportedVersion`], with the command that raises the level.
 pub fn require_operations(image: &Image) -> Result<(), Refusal> {
-    let level = records_level(image);
-    if level >= LEVEL {
-        return Ok(());
-    }
-    Err(Refusal::UnsupportedVersion(format!(
-        "This operation needs {RECORDS_VERSION} {LEVEL}, and the cluster is at {level}. When every \
-         node runs this release or a later one, run: milena features upgrade --feature \
-         {RECORDS_VERSION}={LEVEL}"
-    )))
+    require_level(image, LEVEL)
 }
 
 impl Planner<'_, '_> {

@@ -14,7 +14,7 @@ use crate::topic_policy::PARTITIONS;
 use milena_wire::model::{BrokerId, LeaderEpoch, TopicId};
 
 /// A damaged log must not use up the leader epochs of its partition.
-const SKIPPED_EPOCH_MAX: LeaderEpoch = LeaderEpoch(2_100_000_000);
+pub(super) const SKIPPED_EPOCH_MAX: LeaderEpoch = LeaderEpoch(2_100_000_000);
 
 /// The replica assignment of a new partition, with the preferred leader first.
 pub(super) type Replicas = Vec<BrokerId>;
@@ -33,6 +33,7 @@ impl Planner<'_, '_> {
         topics
             .into_iter()
             .map(|topic| {
+                self.reject_mirrored(&topic.topic)?;
                 let (id, first, placed) = self.assign_added_partitions(&topic, too_many)?;
                 if !validate_only {
                     self.write_partitions(id, first, placed);
@@ -51,7 +52,7 @@ impl Planner<'_, '_> {
 
     /// Returns the topic id, the index of the first new partition, and the new partitions'
     /// replicas. `too_many` is whether the whole request exceeds the partition limit.
-    fn assign_added_partitions(
+    pub(super) fn assign_added_partitions(
         &mut self,
         request: &NewPartitions,
         too_many: bool,

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::candidates::LogEndReport;
 use super::features::FeatureUpdate;
+use super::mirrors::MirrorChange;
 use super::operations::{LoadReport, LoadSummary};
 use crate::config_layers::ConfigSource;
 use crate::records::{ConfigResource, EndpointRecord, MetadataRecord};
@@ -21,7 +22,9 @@ use milena_security::{
 };
 use milena_wire::model::election::ElectionPlans;
 use milena_wire::model::operations::{self, ClusterRebalancePlan};
-use milena_wire::model::{BrokerId, DirectoryId, LeaderEpoch, RemoteLogChange, TopicId, Uuid};
+use milena_wire::model::{
+    BrokerId, DirectoryId, LeaderEpoch, RemoteLogChange, Timestamp, TopicId, Uuid,
+};
 
 /// A request to the controller. With `validate_only`, it is validated but changes nothing.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -150,6 +153,13 @@ pub enum Request {
     AdvanceElections,
     /// Returns the outcomes that unclean elections would have, for one topic or for all.
     PlanElections { topic: Option<String> },
+    /// Changes a mirror or its topics.
+    Mirror {
+        name: String,
+        change: MirrorChange,
+        /// The sender's time.
+        now: Timestamp,
+    },
 }
 
 impl Request {
@@ -377,6 +387,8 @@ pub enum Reply {
     DescribeLoad(LoadSummary),
     DescribeSlowCopies(SlowCopies),
     PlanElections(ElectionPlans),
+    /// An error for the whole change, or one result for each of its topics.
+    Mirror(Result<Vec<Result<(), Refusal>>, Refusal>),
     /// The reply to a request that has no result.
     Done,
 }

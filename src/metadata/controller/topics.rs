@@ -39,7 +39,7 @@ impl Planner<'_, '_> {
             .collect()
     }
 
-    fn requested_partitions(&self, topic: &NewTopic) -> usize {
+    pub(super) fn requested_partitions(&self, topic: &NewTopic) -> usize {
         if !topic.assignments.is_empty() {
             return topic.assignments.len();
         }
@@ -50,7 +50,7 @@ impl Planner<'_, '_> {
         usize::try_from(count).unwrap_or(0)
     }
 
-    fn create_topic(
+    pub(super) fn create_topic(
         &mut self,
         topic: NewTopic,
         name_rule: &NameRule,

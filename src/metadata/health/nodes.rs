@@ -23,7 +23,8 @@ const LAG_MAX: u64 = 1_000;
 /// Returns the problems of all brokers, disks and voters.
 pub(super) fn problems(facts: &Facts<'_>) -> Vec<Problem> {
     let mut problems = Vec::new();
-    if facts.brokers.values().any(|it| it.is_importing_schemas) {
+    let is_importing = facts.brokers.values().any(|it| it.is_importing_schemas);
+    if is_importing && !facts.image.mirrors.hold_registry() {
         problems.push(Problem::new(
             Severity::Warning,
             Kind::SchemaRegistry,

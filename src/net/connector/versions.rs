@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::super::round_trip::round_trip;
 use super::super::transport::Transport;
 use milena_wire::message;
-use milena_wire::model::{BrokerId, ErrorCode, operations};
+use milena_wire::model::{BrokerId, ErrorCode, mirror, operations};
 use milena_wire::protocol::messages::{ApiVersionsRequest, ApiVersionsResponse, StrBytes};
 use milena_wire::protocol::{
     api_key, decode_body, encode_request, explanation, split_response, supported_versions,
@@ -59,12 +59,14 @@ impl From<ApiVersionsResponse> for Versions {
         let is_ours = supports(level);
         let operations =
             supports(operations::LEVEL).then_some((api_key::OPERATIONS, operations::VERSIONS));
+        let mirrors = supports(mirror::LEVEL).then_some((api_key::MIRRORS, mirror::VERSIONS));
         let ours = is_ours.then_some((api_key::EXPLAIN, explanation::VERSIONS));
         // A broker that does not know a report or status request rejects it and keeps the connection.
         let (key, version) = NODE_REPORT;
         let is_listed = response.api_keys.iter().any(|api| api.api_key == key);
         let report = (is_ours && !is_listed).then_some((key, (version, SCHEMA_REGISTRY.1)));
-        Versions(apis.chain(ours).chain(report).chain(operations).collect())
+        let own = [ours, report, operations, mirrors].into_iter().flatten();
+        Versions(apis.chain(own).collect())
     }
 }
 

@@ -105,6 +105,15 @@ impl CertificateChange {
 
 /// Loads the private key and its certificate chain; `None` if no keystore is configured.
 pub(super) fn own_key(settings: &TlsSettings) -> Result<Option<Arc<CertifiedKey>>, TlsError> {
+    let refuse = |reason: String| refused(KEYSTORE, &settings.keystore, reason);
+    key_entry(settings)?
+        .map(certified)
+        .transpose()
+        .map_err(refuse)
+}
+
+/// Returns the first entry of the keystore; `None` if none is configured.
+pub(super) fn key_entry(settings: &TlsSettings) -> Result<Option<KeyEntry>, TlsError> {
     let passwords = Passwords {
         store: settings.keystore_password.as_deref(),
         key: settings.key_password.as_deref(),
@@ -125,7 +134,7 @@ pub(super) fn own_key(settings: &TlsSettings) -> Result<Option<Arc<CertifiedKey>
             "it has no private key; add one, or name its file in {KEY}"
         ))
     })?;
-    certified(entry).map(Some).map_err(refuse)
+    Ok(Some(entry))
 }
 
 /// Converts a keystore entry for rustls, after checking that the key matches the certificate.
@@ -164,18 +173,26 @@ fn certified(entry: KeyEntry) -> Result<Arc<CertifiedKey>, String> {
     Ok(Arc::new(CertifiedKey::new(chain.collect(), key)))
 }
 
-/// Loads the configured truststore; `None` if there is none.
-pub(super) fn trusted(settings: &TlsSettings) -> Result<Option<TrustStore>, TlsError> {
+/// Reads the configured truststore; `None` if there is none.
+pub(super) fn truststore(settings: &TlsSettings) -> Result<Option<Keystore>, TlsError> {
     let passwords = Passwords {
         store: settings.truststore_password.as_deref(),
         key: None,
     };
-    let revoked = revoked(settings)?;
     let Some(bytes) = read(TRUSTSTORE, &settings.truststore)? else {
         return Ok(None);
     };
-    let store = Keystore::open(&bytes, passwords)
-        .map_err(|error| refused(TRUSTSTORE, &settings.truststore, error.to_string()))?;
+    Keystore::open(&bytes, passwords)
+        .map(Some)
+        .map_err(|error| refused(TRUSTSTORE, &settings.truststore, error.to_string()))
+}
+
+/// Loads the certificates of the configured truststore; `None` if there is none.
+pub(super) fn trusted(settings: &TlsSettings) -> Result<Option<TrustStore>, TlsError> {
+    let revoked = revoked(settings)?;
+    let Some(store) = truststore(settings)? else {
+        return Ok(None);
+    };
     let trusted = TrustStore::new(store.anchors(), revoked);
     if trusted.is_empty() {
         let reason = "it contains no usable certificate".to_owned();

@@ -99,6 +99,7 @@ messages! {
     31 AdvanceElections {}
     32 PlanElections { topic }
     33 DescribeSlowCopies {}
+    34 Mirror { name, change, now }
 }
 
 messages! {
@@ -132,6 +133,7 @@ messages! {
     27 PlanElections(plans)
     28 Done {}
     29 DescribeSlowCopies(copies)
+    30 Mirror(results)
 }
 
 /// A reply with the metadata log index that it reflects.

@@ -15,6 +15,7 @@
 use serde::{Deserialize, Serialize};
 
 use milena_metadata::MetadataRecord;
+use milena_metadata::mirrors::{Mirror, MirrorPartition, MirrorTopic};
 use milena_metadata::records::{
     BrokerMode, ConfigResource, EndpointRecord, FencingReason, PlannedMove,
 };
@@ -54,6 +55,10 @@ const LEVELS: &[(u16, u16, i16)] = &[
     (25, 0, 4),
     (26, 0, 4),
     (27, 0, 4),
+    (28, 0, 6),
+    (29, 0, 6),
+    (30, 0, 6),
+    (31, 0, 6),
 ];
 
 fn level_in(levels: &[(u16, u16, i16)], kind: u16, version: u16) -> Option<i16> {
@@ -211,6 +216,10 @@ kinds! {
         25 BrokerMode { id: BrokerId, mode: BrokerMode }
         26 Rebalance { rebalance: Box<ClusterRebalance> }
         27 PartitionMove { topic_id: TopicId, partition: i32, planned: Option<PlannedMove> }
+        28 Mirror { name: String, mirror: Option<Box<Mirror>> }
+        29 MirrorTopic { topic_id: TopicId, topic: Option<MirrorTopic> }
+        30 MirrorPartition { topic_id: TopicId, partition: i32, mirror: Option<Box<MirrorPartition>> }
+        31 SkippedProducerIds { start: i64, end: i64 }
     }
 }
 

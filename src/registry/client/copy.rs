@@ -21,7 +21,7 @@ const PLACEHOLDER: &str = r#"{"type":"record","name":"MilenaCopyPlaceholder","fi
 type Name = (String, i32);
 
 /// All that a registry lists.
-#[derive(Default)]
+#[derive(Default, PartialEq)]
 pub struct Contents {
     versions: BTreeMap<Name, Schema>,
     /// The bodies for `PUT`, by subject. That of the global configuration is empty.
@@ -227,10 +227,10 @@ impl<T: Transport> Client<T> {
         let own = self.contents().await?;
         source.check_conflicts(&own)?;
         if !is_dry_run {
-            return self.write(source, &own).await;
+            return self.write(source, &own, true).await;
         }
         let rehearsal = Client(Rehearsal::default());
-        let mut copied = rehearsal.write(source, &Contents::default()).await?;
+        let mut copied = rehearsal.write(source, &Contents::default(), true).await?;
         let known = source
             .versions
             .keys()
@@ -239,7 +239,24 @@ impl<T: Transport> Client<T> {
         Ok(copied)
     }
 
-    async fn write(&self, source: &Contents, own: &Contents) -> Result<Copied> {
+    /// Like [`Client::import`], but stays in the mode IMPORT, because the source still issues ids.
+    pub async fn follow(&self, source: &Contents) -> Result<Copied> {
+        let own = self.contents().await?;
+        source.check_conflicts(&own)?;
+        self.write(source, &own, false).await
+    }
+
+    /// Enters or leaves the mode IMPORT, unless that has happened.
+    pub async fn set_importing(&self, is_importing: bool) -> Result<()> {
+        let current: Value = self.call("GET /mode").await?;
+        if (current["mode"] == "IMPORT") != is_importing {
+            let mode = if is_importing { "IMPORT" } else { "READWRITE" };
+            self.set_mode("", &json!({ "mode": mode })).await?;
+        }
+        Ok(())
+    }
+
+    async fn write(&self, source: &Contents, own: &Contents, is_last: bool) -> Result<Copied> {
         let subjects = BTreeSet::from_iter(source.versions.keys().map(|(subject, _)| subject));
         let mut copied = Copied {
             subjects: subjects.len(),
@@ -278,11 +295,12 @@ impl<T: Transport> Client<T> {
             copied.note(item, result)?;
         }
         modes.extend(source.modes.clone());
+        modes.retain(|_, mode| is_last || *mode != writable);
         for (scope, mode) in modes.iter().filter(|(scope, _)| !scope.is_empty()) {
             let result = self.set_mode(scope, mode).await;
             copied.note(format!("the mode of {scope}"), result)?;
         }
-        if copied.failures.is_empty() {
+        if is_last && copied.failures.is_empty() {
             self.set_mode("", &global.unwrap_or(writable)).await?;
         }
         Ok(copied)

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use super::client_credentials::initial_response;
 use super::scram::{ScramClient, ScramProof, new_nonce};
 use super::{ClientCredentials, Jaas, Mechanism, plain};
 
@@ -150,7 +151,17 @@ impl ClientExchange {
             password: String::new(),
             state: State::SentToken,
         };
-        (exchange, credentials.initial_response(token))
+        (exchange, initial_response(token, &credentials.extensions))
+    }
+
+    /// Like [`ClientExchange::begin_with_token`], for a token that needs no extensions.
+    #[doc(hidden)]
+    pub fn begin_with_own_token(token: &str) -> (ClientExchange, Vec<u8>) {
+        let exchange = ClientExchange {
+            password: String::new(),
+            state: State::SentToken,
+        };
+        (exchange, initial_response(token, &Default::default()))
     }
 
     /// Processes a challenge. Returns the next message, or `None` when authentication is complete.

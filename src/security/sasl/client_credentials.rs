@@ -69,7 +69,7 @@ pub struct ClientCredentials {
     #[doc(hidden)]
     pub jaas: Jaas,
     /// SASL extensions (KIP-342), which are sent to the broker with the token.
-    extensions: BTreeMap<String, String>,
+    pub(super) extensions: BTreeMap<String, String>,
 }
 
 impl fmt::Debug for ClientCredentials {
@@ -124,16 +124,16 @@ impl ClientCredentials {
             extensions: extensions(jaas)?,
         })
     }
+}
 
-    /// The client's first SASL message (RFC 7628, section 3.1).
-    pub(super) fn initial_response(&self, token: &str) -> Vec<u8> {
-        let mut message = format!("n,,\u{1}auth=Bearer {token}\u{1}");
-        for (name, value) in &self.extensions {
-            let _ = write!(message, "{name}={value}\u{1}");
-        }
-        message.push('\u{1}');
-        message.into_bytes()
+/// Returns the client's first SASL message (RFC 7628, section 3.1).
+pub(super) fn initial_response(token: &str, extensions: &BTreeMap<String, String>) -> Vec<u8> {
+    let mut message = format!("n,,\u{1}auth=Bearer {token}\u{1}");
+    for (name, value) in extensions {
+        let _ = write!(message, "{name}={value}\u{1}");
     }
+    message.push('\u{1}');
+    message.into_bytes()
 }
 
 fn extensions(jaas: &Jaas) -> Result<BTreeMap<String, String>, OAuthError> {
@@ -242,7 +242,7 @@ mod tests {
         let form = "grant_type=client_credentials&scope=read+api%3A%2F%2Fx";
         assert_eq!(credentials.form, form);
         let message = b"n,,\x01auth=Bearer t\x01pool=p\x01\x01";
-        assert_eq!(credentials.initial_response("t"), message);
+        assert_eq!(initial_response("t", &credentials.extensions), message);
         assert_eq!(format!("{credentials:?}"), "OAuth client app");
         let encoded = read(
             options,

@@ -6,14 +6,11 @@
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::{Arc, OnceLock};
-use std::thread::JoinHandle;
 use std::time::Duration;
-
-use tokio::sync::oneshot;
-use tokio::task::LocalSet;
 
 use super::StartError;
 use super::certificate_watch::CertificateWatch;
+use super::local_thread::LocalThread;
 use super::world::World;
 use crate::monitoring::HttpPort;
 use milena_actors::runtime::clock::Clock;
@@ -75,7 +72,7 @@ pub(super) struct HttpServer {
     /// `None` if the server is disabled or has been started.
     endpoint: Option<Endpoint>,
     /// The thread, and a channel that closes when it ends.
-    thread: Option<(JoinHandle<()>, oneshot::Receiver<()>)>,
+    thread: Option<LocalThread>,
 }
 
 struct Endpoint {
@@ -138,45 +135,15 @@ impl HttpServer {
             return;
         };
         let listener = endpoint.port.bind();
-        if endpoint.is_simulated {
-            milena_net::spawn(endpoint.serve(listener, options, shutdown, prepare));
-            return;
-        }
-        let Names { short, purpose, .. } = endpoint.names;
-        let (alive, ended) = oneshot::channel();
-        let run = move || {
-            let _alive: oneshot::Sender<()> = alive;
-            match tokio::runtime::Builder::new_current_thread()
-                .enable_all()
-                .build()
-            {
-                Ok(runtime) => {
-                    let tasks = LocalSet::new();
-                    tasks.block_on(
-                        &runtime,
-                        endpoint.serve(listener, options, shutdown, prepare),
-                    );
-                    // The tasks may use the runtime while they are dropped.
-                    let _context = runtime.enter();
-                    drop(tasks);
-                }
-                Err(error) => log::warn!("cannot start {purpose}: {error}"),
-            }
-        };
-        match std::thread::Builder::new()
-            .name(format!("milena-{short}"))
-            .spawn(run)
-        {
-            Ok(thread) => self.thread = Some((thread, ended)),
-            Err(error) => log::warn!("cannot start {purpose}: {error}"),
-        }
+        let name = endpoint.names.short;
+        let is_simulated = endpoint.is_simulated;
+        let serve = move || Box::pin(endpoint.serve(listener, options, shutdown, prepare)) as _;
+        self.thread = LocalThread::spawn(name, is_simulated, Box::new(serve));
     }
 
     async fn join(&mut self) {
-        if let Some((thread, ended)) = self.thread.take() {
-            let _ = ended.await;
-            // A thread that panicked has ended too.
-            let _ = thread.join();
+        if let Some(thread) = self.thread.take() {
+            thread.join().await;
         }
     }
 }

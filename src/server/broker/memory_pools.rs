@@ -19,6 +19,7 @@ pub(super) struct Pools<'a> {
     /// The memory of the cleaner's offset maps.
     pub(super) cleaner: &'a Gauge,
     pub(super) disks: &'a Disks,
+    pub(super) mirrors: &'a Arc<milena_mirror::MirrorLink>,
 }
 
 /// Registers the pools' metrics, and logs their limits.
@@ -77,6 +78,13 @@ pub(super) fn report(config: &ServerConfig, pools: &Pools<'_>, metrics: &MemoryM
         devices.map(|device| device.unflushed_bytes()).sum()
     };
     add("unflushed", Some(limit), Box::new(unflushed));
+    let mirrors = Arc::downgrade(pools.mirrors);
+    let held = move || mirrors.upgrade().map_or(0, |it| it.held_bytes());
+    add(
+        "mirrors",
+        Some(file.read(key!("milena.mirror.memory.bytes"))),
+        Box::new(held),
+    );
     log::info!(
         "the memory budget is {}: {}; up to {} connections and {} open segment files",
         config.memory(),

@@ -13,6 +13,7 @@ use tokio::sync::mpsc;
 use super::connection_limits::ConnectionLimitUpdater;
 use super::data_threads::DataThreads;
 use super::disks::Disks;
+use super::mirrors::Mirrors;
 use super::quorum::Quorum;
 use super::share_partitions::ShareHosts;
 use super::state_limits::StateLimits;
@@ -45,6 +46,7 @@ pub(super) struct MetadataListeners {
     pub(super) shares: ShareHosts,
     pub(super) cleaner: Addr<CleanerActor>,
     pub(super) fetchers: Addr<ReplicaFetchers>,
+    pub(super) mirrors: Mirrors,
     /// The connection limits, which follow the dynamic configuration.
     pub(super) quota: ConnectionQuota,
     /// The memory of all groups.
@@ -130,7 +132,8 @@ impl MetadataListeners {
         let (quota, updater) = ConnectionLimitUpdater::watch(config, &environment.metrics);
         let limits = StateLimits::watch(&tables, &settings, ids, &disks.producer_memory, image);
         others.extend([cleaner.clone().recipient(), fetchers.clone().recipient()]);
-        others.extend([updater, verifier.recipient()]);
+        let (mirrors, forwarder) = Mirrors::new(config);
+        others.extend([updater, verifier.recipient(), forwarder]);
         others.extend(share_state.client.listeners());
         let hosts = router.hosts().iter().cloned().map(Addr::recipient);
         let hold = disks.hold.listen(tables);
@@ -142,6 +145,7 @@ impl MetadataListeners {
             schema_log,
             cleaner,
             fetchers,
+            mirrors,
             quota,
             group_memory: settings.memory,
             cleaner_memory,

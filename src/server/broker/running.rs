@@ -22,6 +22,7 @@ use super::disks::Disks;
 use super::guards::Guards;
 use super::http_server::Sites;
 use super::listeners::Listeners;
+use super::mirrors::Mirrors;
 use super::quorum::Quorum;
 use super::registrations::wait_for_brokers;
 use super::tls::Tls;
@@ -79,6 +80,7 @@ pub(super) struct Running {
     pub(super) cleaner_memory: Gauge,
     pub(super) group_memory: GroupMemory,
     pub(super) fetchers: Addr<ReplicaFetchers>,
+    pub(super) mirrors: Mirrors,
     pub(super) quorum: Quorum,
     pub(super) metadata: Addr<MetadataActor>,
     pub(super) directory_services: DirectoryServices,
@@ -263,6 +265,7 @@ impl Running {
             disk_trends: Default::default(),
             hold: self.disks.hold.clone(),
             registry: self.sites.registry_link.clone(),
+            mirrors: Arc::clone(&self.mirrors.link),
             peers: Peers {
                 cluster_id: self.disks.cluster_id.clone(),
                 network: world.to_brokers(config, environment),
@@ -408,6 +411,7 @@ impl Running {
     /// Releases all remaining resources. The logs and the quorum must be closed.
     async fn release(mut self) {
         self.sites.join().await;
+        self.mirrors.join().await;
         self.monitoring.close().await;
         if let Some(mut listeners) = self.listeners.take() {
             listeners.closed().await;
@@ -441,6 +445,7 @@ impl Running {
         self.quorum.end_thread().await;
         self.shutdown.begin();
         self.sites.join().await;
+        self.mirrors.join().await;
     }
 
     async fn wait_for_connections(&self) {

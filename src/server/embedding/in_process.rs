@@ -28,7 +28,7 @@ use milena_security::identity::{Groups, Identity};
 use milena_wire::model::BrokerId;
 
 /// The bootstrap address of in-process clients.
-const BOOTSTRAP_SERVER: &str = "in-process:9092";
+pub(crate) const BOOTSTRAP_SERVER: &str = "in-process:9092";
 /// The buffer size of an in-process connection, per direction.
 const PIPE_BYTES: usize = 256 << 10;
 

@@ -94,7 +94,9 @@ impl AppendError {
             WriteError::Log(LogError::Sequence(error)) => error.into(),
             WriteError::Log(error) => AppendError::Refused(error.to_string()),
             WriteError::NotInTransaction(error) => AppendError::Refused(error.to_string()),
-            error @ WriteError::ProducerStateFull => AppendError::Refused(error.to_string()),
+            error @ (WriteError::ProducerStateFull
+            | WriteError::ReadOnlyMirror
+            | WriteError::BeingPromoted) => AppendError::Refused(error.to_string()),
             WriteError::Ended(_) => AppendError::Undecided,
         }
     }

@@ -7,6 +7,7 @@
 //! timeout.
 
 mod directories;
+mod mirror_requests;
 pub(super) mod status;
 mod status_requests;
 
@@ -28,12 +29,14 @@ use super::lag::{GroupLag, LagReport};
 use super::peers::PeerConnections;
 use super::problem_table::ProblemTable;
 use super::{BrokerView, Health, spawn_low_priority};
+use milena_api::errors::ApiError;
 use milena_api::gateway::reports::ReportSource;
 use milena_api::node_report::{Refused, read_node_response};
 use milena_client::lag::{Lag, NextRecord, Verdict};
 use milena_console::{Excerpt, History, Subject};
 use milena_metadata::Image;
 use milena_metadata::health::BrokerStatus;
+use milena_mirror::BrokerReport;
 use milena_net::LocalBoxFuture;
 use milena_net::connector::{Connector, EncodedRequest, NODE_REPORT};
 use milena_telemetry::metrics::Metrics;
@@ -41,6 +44,7 @@ use milena_telemetry::tier_metrics::TierGauge;
 use milena_telemetry::topic_metrics::TopicCount;
 use milena_wire::CollectTree as _;
 use milena_wire::model::health::StatusRequest;
+use milena_wire::model::mirror::{MirrorResponse, Operation};
 use milena_wire::model::{BrokerId, CONSUMER_OFFSETS, ErrorCode, Offset, TopicPartition};
 
 /// The timeout for the report of one broker.
@@ -72,6 +76,8 @@ pub(crate) enum Query {
     Logs(Vec<Target>),
     /// Fills `next_records`, in the order of the targets.
     NextRecords(Vec<Target>),
+    /// Fills `mirrors`.
+    Mirrors,
 }
 
 /// One broker's response to a [`Query`].
@@ -97,6 +103,8 @@ pub(crate) struct Report {
     /// The partitions of `__consumer_offsets` whose groups were measured.
     pub(super) shards: Vec<usize>,
     pub(super) status: BrokerStatus,
+    #[serde(skip_serializing_if = "BrokerReport::is_empty")]
+    pub(crate) mirrors: BrokerReport,
 }
 
 impl Report {
@@ -205,6 +213,13 @@ impl Reporter {
                 }
                 report.status = self.own_status(&view, None).await;
             }
+            Query::Mirrors => {
+                let read = move || {
+                    report.mirrors = view.mirrors.report();
+                    finish(report)
+                };
+                return self.run_aside(read).await;
+            }
             Query::Time => report.status.time = Some(view.clock.wall()),
             Query::Logs(targets) => {
                 report.logs = targets.iter().map(|it| probe::log(&view, it)).collect()
@@ -271,6 +286,7 @@ impl Reporter {
             Query::Status(_)
             | Query::SpaceNeeded
             | Query::Time
+            | Query::Mirrors
             | Query::Logs(_)
             | Query::NextRecords(_) => {}
         }
@@ -377,6 +393,13 @@ impl ReportSource for Reporter {
 
     fn status(&self, request: StatusRequest) -> LocalBoxFuture<'static, Result<Vec<u8>, Refused>> {
         Box::pin(status_requests::execute(self.clone(), request))
+    }
+
+    fn mirrors(
+        &self,
+        operation: Operation,
+    ) -> LocalBoxFuture<'static, Result<MirrorResponse, ApiError>> {
+        Box::pin(mirror_requests::execute(self.view.load_full(), operation))
     }
 
     fn replicas(

@@ -34,6 +34,7 @@ mod lost_directories;
 mod machines;
 mod maintenance;
 mod membership;
+mod mirrors;
 mod missing_segments;
 mod month;
 mod moved_node;

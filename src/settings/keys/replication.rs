@@ -1,6 +1,6 @@
 //! Keys of replication: the ISR, replica fetchers, leader election and broker sessions.
 
-use super::entry::{SEVERAL_NODES, boolean, int, long, unset};
+use super::entry::{MILENA_SPECIFIC, SEVERAL_NODES, boolean, int, list, long, unset};
 use crate::config_key::{ConfigKey, ConfigType};
 
 /// The only replica selector class with a built-in equivalent.
@@ -83,6 +83,13 @@ pub(super) const KEYS: &[ConfigKey] = &[
     int("initial.broker.registration.timeout.ms", "60000")
         .doc("How long a starting broker retries its registration with the controller before it exits, in milliseconds.")
         .deviates("Applies only while the controllers belong to another cluster or the `node.id` is in use; the broker waits indefinitely for an unreachable controller."),
+    long("milena.mirror.memory.bytes", "67108864")
+        .at_least(1 << 20)
+        .doc("The memory for the records that all mirrors together have fetched and not yet stored, in bytes. A batch that is larger is still fetched, up to `socket.request.max.bytes`.")
+        .deviates(MILENA_SPECIFIC),
+    list("milena.mirror.aws.credentials", "")
+        .doc("The sources of this broker's AWS credentials with which mirrors may log in to Amazon MSK: `environment`, `web-identity`, `container` or `instance`. Whoever may create a mirror can then act as that identity towards MSK.")
+        .deviates(MILENA_SPECIFIC),
     boolean("follower.fetch.last.tiered.offset.enable", "false")
         .cluster_wide()
         .doc("Whether an empty follower starts replicating after the last offset in remote storage.")

@@ -66,6 +66,9 @@ impl Decoder {
     ) -> Result<Option<ControlType>, CleaningError> {
         // An unparsable control record ends no transaction and is retained.
         let unreadable = ControlType::Unknown(-1);
+        if !batch.located.header.is_transactional() {
+            return Ok(Some(unreadable));
+        }
         self.visit(batch, |record| {
             ControlFlow::Break(ControlType::parse(record.key).unwrap_or(unreadable))
         })

@@ -4,7 +4,7 @@ use crate::StorageError;
 use crate::disk::DiskFile;
 use crate::segment::scan::Located;
 use crate::transaction_index::AbortedTransaction;
-use milena_wire::record::{BatchHeader, EndTransactionMarker, Scratch, records};
+use milena_wire::record::{BatchHeader, EndTransactionMarker, ProducerReset, Scratch, records};
 
 use super::{CompletedTransaction, ProducerBatch, ProducerStates, TransactionMarker};
 
@@ -13,7 +13,8 @@ const MARKER_BYTES_MAX: usize = 4096;
 
 /// Parses the transaction marker in a control batch. Returns `None` for any other batch.
 pub fn marker_of(header: &BatchHeader, bytes: &[u8]) -> Option<TransactionMarker> {
-    if !header.is_control() || !header.has_producer_id() {
+    // Redpanda starts a transaction with a control batch that lacks the transactional flag.
+    if !header.is_control() || !header.is_transactional() || !header.has_producer_id() {
         return None;
     }
     let mut scratch = Scratch::new();
@@ -29,6 +30,12 @@ pub fn marker_of(header: &BatchHeader, bytes: &[u8]) -> Option<TransactionMarker
     })
 }
 
+fn reset_of(header: &BatchHeader, bytes: &[u8]) -> Option<ProducerReset> {
+    let mut scratch = Scratch::new();
+    let mut reader = records(header, bytes, MARKER_BYTES_MAX, &mut scratch).ok()?;
+    ProducerReset::parse(&reader.next().ok()??)
+}
+
 /// Applies a batch to the producer state and returns the transaction it completes, if any.
 pub(crate) fn note(
     states: &mut ProducerStates,
@@ -36,6 +43,11 @@ pub(crate) fn note(
     bytes: &[u8],
 ) -> Option<CompletedTransaction> {
     let completed = if header.is_control() {
+        if !header.has_producer_id()
+            && let Some(reset) = reset_of(header, bytes)
+        {
+            states.remove_if(|id, _| !reset.kept.contains(&id.0));
+        }
         marker_of(header, bytes)
             .and_then(|marker| states.update_marker(&marker, header.base_offset))
     } else {

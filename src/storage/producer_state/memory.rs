@@ -143,7 +143,7 @@ impl ProducerShare {
         is_end: bool,
     ) {
         if (is_end || states.len() > 2 * self.unexpired) && self.memory.is_scarce() {
-            states.remove_if(|entry| is_old(entry.last_timestamp, now));
+            states.remove_if(|_, entry| is_old(entry.last_timestamp, now));
             self.unexpired = states.len();
         }
         self.update(states);
@@ -159,7 +159,7 @@ impl ProducerShare {
         }
         let threshold = self.memory.eviction_threshold.load(Relaxed);
         if self.memory.is_scarce() && self.bytes.holder_amount() >= threshold {
-            states.remove_if(|entry| self.is_idle(entry, now));
+            states.remove_if(|_, entry| self.is_idle(entry, now));
         }
         self.update(states);
     }

@@ -40,7 +40,11 @@ pub(super) fn build(
     network: Arc<dyn Network>,
     variables: Variables<'_>,
 ) -> Result<Client, InvalidStore> {
-    let pool = ConnectionPool::new(network, config, config.timeout / ATTEMPTS);
+    let pool = ConnectionPool::new(
+        network,
+        (config.proxy.clone(), config.tls.clone()),
+        config.timeout / ATTEMPTS,
+    );
     let retry = RetryConfig {
         backoff: BackoffConfig {
             init_backoff: Duration::from_millis(50),
@@ -98,7 +102,7 @@ fn s3(config: &CloudConfig, settings: &S3Settings) -> AmazonS3Builder {
     }
 }
 
-fn with_s3_credentials(
+pub(super) fn with_s3_credentials(
     mut builder: AmazonS3Builder,
     credentials: &S3Credentials,
     variables: Variables<'_>,

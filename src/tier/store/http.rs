@@ -29,7 +29,6 @@ use crate::locks::lock;
 use milena_net::tls::{TlsNetwork, TlsSettings};
 use milena_net::{Network, Transport};
 
-use super::config::CloudConfig;
 use super::proxy::ProxyNetwork;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -85,17 +84,17 @@ impl fmt::Debug for ConnectionPool {
 impl ConnectionPool {
     pub(super) fn new(
         network: Arc<dyn Network>,
-        config: &CloudConfig,
+        (proxy, tls): (Option<(String, u16)>, TlsSettings),
         stall_timeout: Duration,
     ) -> ConnectionPool {
-        let https_network = match &config.proxy {
-            Some(proxy) => Arc::new(ProxyNetwork::new(Arc::clone(&network), proxy.clone())),
+        let https_network = match proxy {
+            Some(proxy) => Arc::new(ProxyNetwork::new(Arc::clone(&network), proxy)),
             None => Arc::clone(&network),
         };
         ConnectionPool(Arc::new(Pool {
             network,
             https_network,
-            tls: config.tls.clone(),
+            tls,
             tls_network: Mutex::default(),
             stall_timeout,
             idle: Mutex::default(),

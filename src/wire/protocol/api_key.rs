@@ -190,3 +190,6 @@ pub const EXPLAIN: i16 = 20_001;
 /// list it.
 #[doc(hidden)]
 pub const OPERATIONS: i16 = 20_002;
+/// The Milena-specific request behind `milena mirrors`. ApiVersions does not list it.
+#[doc(hidden)]
+pub const MIRRORS: i16 = 20_003;

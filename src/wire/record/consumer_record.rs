@@ -138,7 +138,7 @@ impl AbortedTransactions {
         while let Some((producer, _)) = self.upcoming.pop_if(|(_, first)| *first <= last_offset) {
             self.open.push(producer);
         }
-        if header.is_control() {
+        if header.is_control() && header.is_transactional() {
             // A marker ends its producer's transaction. A commit marker finds no entry.
             self.open.retain(|producer| *producer != header.producer_id);
         }

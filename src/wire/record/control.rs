@@ -4,6 +4,8 @@
 //! version and a type; the value depends on the type. For forward compatibility, newer versions are
 //! read by their known fields and new types become [`ControlType::Unknown`].
 
+use std::ops::Range;
+
 use bytes::Bytes;
 
 use crate::model::{ProducerEpoch, ProducerId, Timestamp};
@@ -142,6 +144,43 @@ impl EndTransactionMarker {
             .transactional()
             .control();
         builder.append(timestamp, Some(&control_type.key()), Some(&value), &[]);
+        builder.build()
+    }
+}
+
+/// Ends the records that a mirror has copied from another cluster. That cluster has issued producer
+/// ids which this one issues too, so a log forgets its producers here.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[doc(hidden)]
+pub struct ProducerReset {
+    /// The ids that this cluster never issues. Their state stays, so that retries are recognized.
+    pub kept: Range<i64>,
+}
+
+impl ProducerReset {
+    /// Far above Kafka's types.
+    const TYPE: ControlType = ControlType::Unknown(20_000);
+
+    /// Reads a record of a control batch.
+    pub fn parse(record: &RecordView<'_>) -> Option<ProducerReset> {
+        if ControlType::parse(record.key) != Ok(ProducerReset::TYPE) {
+            return None;
+        }
+        let (_version, rest) = take_i16(record.value?)?;
+        let (start, rest) = rest.split_first_chunk()?;
+        Some(ProducerReset {
+            kept: i64::from_be_bytes(*start)..i64::from_be_bytes(*rest.first_chunk()?),
+        })
+    }
+
+    /// Builds the record's batch, which has no producer.
+    pub fn batch(&self, timestamp: Timestamp) -> Result<Bytes, BuildError> {
+        let mut value = MARKER_VERSION.to_be_bytes().to_vec();
+        value.extend(self.kept.start.to_be_bytes());
+        value.extend(self.kept.end.to_be_bytes());
+        let mut builder = BatchBuilder::new().control();
+        let key = ProducerReset::TYPE.key();
+        builder.append(timestamp, Some(&key), Some(&value), &[]);
         builder.build()
     }
 }

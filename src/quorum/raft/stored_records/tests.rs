@@ -3,7 +3,11 @@
 
 use super::*;
 use milena_metadata::ResourceKind;
+use milena_metadata::mirrors::RegistryHold;
 use milena_security::{AclOperation, AclPattern, Permission, QuotaName, ResourceType};
+use milena_wire::model::mirror::{
+    Failure, PartitionState, Promotion, Properties, Realignment, TopicMode,
+};
 use milena_wire::model::operations::{ClusterRebalanceState, Goal};
 use milena_wire::model::{LeaderEpoch, ManifestId, Offset, Timestamp};
 
@@ -97,7 +101,12 @@ fn records() -> Vec<MetadataRecord> {
 
 /// The records added after stored format 2, in the order of their kinds.
 fn later_records() -> Vec<MetadataRecord> {
-    [records_of_levels_1_and_2(), records_of_levels_3_and_4()].concat()
+    [
+        records_of_levels_1_and_2(),
+        records_of_levels_3_and_4(),
+        records_of_level_6(),
+    ]
+    .concat()
 }
 
 fn records_of_levels_1_and_2() -> Vec<MetadataRecord> {
@@ -195,6 +204,58 @@ fn records_of_levels_3_and_4() -> Vec<MetadataRecord> {
     ]
 }
 
+fn records_of_level_6() -> Vec<MetadataRecord> {
+    let mut records = vec![
+        MetadataRecord::Mirror {
+            name: "m".to_owned(),
+            mirror: Some(Box::new(Mirror {
+                source_cluster_id: "c".to_owned(),
+                properties: Properties([("k".to_owned(), "v".to_owned())].into()),
+                rules: vec![(".".to_owned(), true)],
+                promotions: vec!["p".to_owned()],
+                moved_groups: ["g".to_owned()].into(),
+                registry: RegistryHold::Held,
+            })),
+        },
+        MetadataRecord::MirrorTopic {
+            topic_id: TOPIC,
+            topic: Some(MirrorTopic {
+                mirror: "m".to_owned(),
+                source_id: DIRECTORY,
+                mode: TopicMode::Paused,
+            }),
+        },
+        MetadataRecord::SkippedProducerIds { start: 1, end: 2 },
+    ];
+    let states = [
+        PartitionState::Failed(Failure::Diverged {
+            offset: Offset(1),
+            log_end: Offset(2),
+        }),
+        PartitionState::Realigning(Realignment::TruncateTo(Offset(1))),
+        PartitionState::Sealing {
+            epoch: LeaderEpoch(1),
+            source_end: Some(Offset(2)),
+        },
+        PartitionState::Promoted(Promotion {
+            end: Offset(3),
+            is_planned: true,
+            source_end: Some((Offset(4), Timestamp(5))),
+            aborted_count: 1,
+            aborted: vec![(6, Offset(7))],
+        }),
+    ];
+    records.extend(states.map(|state| MetadataRecord::MirrorPartition {
+        topic_id: TOPIC,
+        partition: 7,
+        mirror: Some(Box::new(MirrorPartition {
+            state,
+            started: Timestamp(8),
+        })),
+    }));
+    records
+}
+
 fn rebalance() -> ClusterRebalance {
     ClusterRebalance {
         id: 1,
@@ -263,6 +324,19 @@ const LATER: &[(u16, &str)] = &[
     (25, "02020101010101010101010101010101010101"),
     (26, "01020104010200010304050607080102"),
     (27, "010101010101010101010101010101010e01010201040301"),
+    (28, "016d01016301016b017601012e0101017001016701"),
+    (
+        29,
+        "0101010101010101010101010101010101016d0202020202020202020202020202020201",
+    ),
+    (31, "0204"),
+    (30, "010101010101010101010101010101010e010101020410"),
+    (30, "010101010101010101010101010101010e0102010210"),
+    (30, "010101010101010101010101010101010e010302010410"),
+    (
+        30,
+        "010101010101010101010101010101010e0104060101080a01010c0e10",
+    ),
 ];
 
 /// The stored bytes of `records` in format 1, in hexadecimal.

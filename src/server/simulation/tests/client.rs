@@ -59,6 +59,12 @@ impl Client {
         Client(Router::new(simulation, name, &hosts[..count]))
     }
 
+    /// Creates a client of the cluster with these hosts, in the order of their broker ids.
+    pub(super) fn of_cluster(simulation: &Simulation, name: &str, hosts: &[String]) -> Client {
+        let hosts: Vec<_> = hosts.iter().map(|host| (host.as_str(), 9092)).collect();
+        Client(Router::new(simulation, name, &hosts))
+    }
+
     /// Creates a client that talks to one broker only.
     pub(super) fn of(simulation: &Simulation, name: &str, broker: &str, port: u16) -> Client {
         Client(Router::new(simulation, name, &[(broker, port)]))

@@ -55,6 +55,16 @@ pub(super) fn try_seeds(plan: DrawPlan, count: u64, minutes: u64) {
     assert!(failed.is_empty(), "seeds that failed: {failed:?}");
 }
 
+/// Runs a scenario with this many seeds, unless the environment overrides the number.
+pub(super) fn try_scenario(count: u64, scenario: fn(u64)) {
+    let fails = |seed: &u64| {
+        let seed = *seed;
+        run_catching_panics(seed, move || scenario(seed)).is_none()
+    };
+    let failed: Vec<_> = seeds(count).filter(fails).collect();
+    assert!(failed.is_empty(), "seeds that failed: {failed:?}");
+}
+
 /// Ends the trial on this thread if an actor or a client has panicked.
 pub(super) fn assert_no_panic() {
     assert!(!HAS_PANICKED.get(), "the trial ends after the panic above");

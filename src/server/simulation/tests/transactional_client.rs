@@ -33,20 +33,28 @@ pub(super) struct RetryingClient {
 
 impl RetryingClient {
     pub(super) fn new(simulation: &Simulation, name: &str) -> RetryingClient {
+        // A fourth broker may join later.
+        let hosts = [1, 2, 3, 4].map(|id| format!("broker-{id}"));
+        RetryingClient::of_cluster(simulation, name, &hosts)
+    }
+
+    pub(super) fn of_cluster(
+        simulation: &Simulation,
+        name: &str,
+        hosts: &[String],
+    ) -> RetryingClient {
         let network = Arc::new(simulation.network().host(name));
-        let connect = |id| {
+        let connect = |host: &String| {
             let options = ConnectorOptions {
                 client_id: name.to_owned(),
                 request_timeout: Duration::from_secs(15),
                 ..ConnectorOptions::default()
             };
-            let host = format!("broker-{id}");
-            Connector::start(network.clone(), &host, 9092, options, Arc::new(|| [7; 16]))
+            Connector::start(network.clone(), host, 9092, options, Arc::new(|| [7; 16]))
         };
         RetryingClient {
             simulation: simulation.clone(),
-            // A fourth broker may join later.
-            brokers: (1..=4).map(connect).collect(),
+            brokers: hosts.iter().map(connect).collect(),
             current: Cell::new(0),
         }
     }

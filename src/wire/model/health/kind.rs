@@ -71,6 +71,7 @@ kinds! {
     TokenKeys = "token-keys", "operations/security.md#oauth";
     AuditLog = "audit-log", "reference/audit-log.md#lost-events";
     RulesIgnored = "rules-ignored", "operations/upgrading.md#mixed-versions";
+    Mirror = "mirror", "operations/runbooks.md#a-mirror-has-stopped";
     QuorumSlow = "quorum-slow", "reference/replication.md#slow-clusters";
 }
 

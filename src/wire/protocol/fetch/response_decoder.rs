@@ -1,5 +1,7 @@
 //! Decodes Fetch responses for followers and consumers. Records are slices of the frame.
 
+use std::ops::RangeInclusive;
+
 use bytes::Bytes;
 
 use super::{AbortedTransaction, EpochEndOffset, TOPIC_IDS_FROM, VERSIONS};
@@ -46,10 +48,15 @@ pub struct FetchedPartition {
     pub records: Bytes,
 }
 
+/// The first version with compact strings and tagged fields.
+const FLEXIBLE_FROM: i16 = 12;
+/// The first version with a preferred read replica.
+const READ_REPLICA_FROM: i16 = 11;
+
 /// The shortest encodings of a topic, of a partition, of an aborted transaction and of an endpoint.
-const TOPIC_BYTES_MIN: usize = 18;
+const TOPIC_BYTES_MIN: usize = 3;
 const PARTITION_BYTES_MIN: usize = 37;
-const ABORTED_BYTES_MIN: usize = 17;
+const ABORTED_BYTES_MIN: usize = 16;
 const ENDPOINT_BYTES_MIN: usize = 11;
 
 impl FetchResponse {
@@ -59,57 +66,95 @@ impl FetchResponse {
     /// [`ProtocolError::UnsupportedVersion`] below 13, whose topics have names, and above 18;
     /// [`ProtocolError::Malformed`] if the body is not well-formed.
     pub fn decode(body: Bytes, api_version: i16) -> Result<FetchResponse, ProtocolError> {
-        if api_version < TOPIC_IDS_FROM || !VERSIONS.contains(&api_version) {
+        let versions = TOPIC_IDS_FROM..=*VERSIONS.end();
+        let (response, _) = FetchResponse::decode_in(body, api_version, versions, &|_| None)?;
+        Ok(response)
+    }
+
+    /// Decodes a response of version 10 or later, and also returns its throttle time in
+    /// milliseconds. Before version 13, `id_of` translates the topics' names; others get the id zero.
+    ///
+    /// # Errors
+    /// As [`FetchResponse::decode`].
+    #[doc(hidden)]
+    pub fn decode_any(
+        body: Bytes,
+        api_version: i16,
+        id_of: &dyn Fn(&str) -> Option<TopicId>,
+    ) -> Result<(FetchResponse, i32), ProtocolError> {
+        FetchResponse::decode_in(body, api_version, 10..=*VERSIONS.end(), id_of)
+    }
+
+    fn decode_in(
+        body: Bytes,
+        api_version: i16,
+        versions: RangeInclusive<i16>,
+        id_of: &dyn Fn(&str) -> Option<TopicId>,
+    ) -> Result<(FetchResponse, i32), ProtocolError> {
+        if !versions.contains(&api_version) {
             return Err(ProtocolError::UnsupportedVersion {
                 api_key: api_key::FETCH,
                 api_version,
             });
         }
+        let is_flexible = api_version >= FLEXIBLE_FROM;
         let mut reader = Reader::for_frame(&body);
-        let _throttle_time_ms = reader.i32()?;
+        let throttle_time_ms = reader.i32()?;
         let mut response = FetchResponse {
             error_code: error_code(&mut reader)?,
             session_id: reader.i32()?,
             partitions: Vec::new(),
             endpoints: Vec::new(),
         };
-        for _ in 0..reader.count(true, TOPIC_BYTES_MIN)? {
-            let topic_id = reader.uuid()?;
-            let count = reader.count(true, PARTITION_BYTES_MIN)?;
+        for _ in 0..reader.count(is_flexible, TOPIC_BYTES_MIN)? {
+            let topic_id = if api_version >= TOPIC_IDS_FROM {
+                reader.uuid()?
+            } else {
+                id_of(reader.str(is_flexible)?).unwrap_or_default()
+            };
+            let count = reader.count(is_flexible, PARTITION_BYTES_MIN)?;
             response.partitions.reserve(count);
             for _ in 0..count {
-                response
-                    .partitions
-                    .push(decode_partition(&mut reader, topic_id)?);
+                let partition = decode_partition(&mut reader, topic_id, api_version)?;
+                response.partitions.push(partition);
             }
-            reader.skip_tagged_fields()?;
+            if is_flexible {
+                reader.skip_tagged_fields()?;
+            }
         }
-        reader.tagged_fields(|tag, field| {
-            if tag == 0 {
-                response.endpoints = decode_endpoints(field)?;
-            }
-            Ok(())
-        })?;
+        if is_flexible {
+            reader.tagged_fields(|tag, field| {
+                if tag == 0 {
+                    response.endpoints = decode_endpoints(field)?;
+                }
+                Ok(())
+            })?;
+        }
         reader.finish()?;
-        Ok(response)
+        Ok((response, throttle_time_ms))
     }
 }
 
 fn decode_partition(
     reader: &mut Reader<'_>,
     topic_id: TopicId,
+    api_version: i16,
 ) -> Result<FetchedPartition, ProtocolError> {
+    let is_flexible = api_version >= FLEXIBLE_FROM;
     let index = reader.i32()?;
     let error_code = error_code(reader)?;
     let high_watermark = Offset(reader.i64()?);
     let _last_stable_offset = reader.i64()?;
     let log_start_offset = Offset(reader.i64()?);
-    let aborted_transactions = decode_aborted(reader)?;
-    let preferred_read_replica = BrokerId(reader.i32()?);
-    let records = reader.nullable_bytes(true)?.unwrap_or_default();
+    let aborted_transactions = decode_aborted(reader, is_flexible)?;
+    let preferred_read_replica = match api_version {
+        READ_REPLICA_FROM.. => BrokerId(reader.i32()?),
+        _ => BrokerId::NONE,
+    };
+    let records = reader.nullable_bytes(is_flexible)?.unwrap_or_default();
     let mut diverging_epoch = None;
     let mut current_leader = None;
-    reader.tagged_fields(|tag, field| {
+    let read_field = |tag, field: &mut Reader<'_>| {
         match tag {
             0 => {
                 diverging_epoch = Some(EpochEndOffset {
@@ -126,7 +171,10 @@ fn decode_partition(
             _ => return Ok(()),
         }
         field.skip_tagged_fields()
-    })?;
+    };
+    if is_flexible {
+        reader.tagged_fields(read_field)?;
+    }
     Ok(FetchedPartition {
         topic_id,
         index,
@@ -148,15 +196,22 @@ fn error_code(reader: &mut Reader<'_>) -> Result<ErrorCode, ProtocolError> {
     Ok(code.unwrap_or(ErrorCode::UnknownServerError))
 }
 
-fn decode_aborted(reader: &mut Reader<'_>) -> Result<Vec<AbortedTransaction>, ProtocolError> {
-    let count = reader.nullable_count(true, ABORTED_BYTES_MIN)?.unwrap_or(0);
+fn decode_aborted(
+    reader: &mut Reader<'_>,
+    is_flexible: bool,
+) -> Result<Vec<AbortedTransaction>, ProtocolError> {
+    let count = reader
+        .nullable_count(is_flexible, ABORTED_BYTES_MIN)?
+        .unwrap_or(0);
     let mut aborted = Vec::with_capacity(count);
     for _ in 0..count {
         aborted.push(AbortedTransaction {
             producer_id: ProducerId(reader.i64()?),
             first_offset: Offset(reader.i64()?),
         });
-        reader.skip_tagged_fields()?;
+        if is_flexible {
+            reader.skip_tagged_fields()?;
+        }
     }
     Ok(aborted)
 }

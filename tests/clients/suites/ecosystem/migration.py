@@ -1,147 +1,229 @@
-"""Follows docs/guides/migration.md: runs its shell blocks as written, to move a producer and a consumer group from Apache Kafka."""
+"""Follows docs/guides/migration.md: runs its shell blocks as written, to move applications from three Apache Kafka nodes to three
+Milena nodes, while nodes of both are killed. A Milena node stands for the source's schema registry.
+"""
+import collections
+import itertools
 import os
 import pathlib
 import re
-import shlex
 import threading
+import time
+from collections.abc import Callable, Sequence
 
-from confluent_kafka import Consumer, Producer
-from confluent_kafka.admin import ConfigResource, ResourceType
+from confluent_kafka import Consumer, KafkaException, Producer
+from confluent_kafka.schema_registry import SchemaRegistryClient
+from confluent_kafka.schema_registry.avro import AvroDeserializer, AvroSerializer
+from confluent_kafka.serialization import MessageField, SerializationContext
 
 import harness
-from checks import check, equal, finish, true
+from checks import check, equal, finish, has, true
 from harness import kafka
-from programs import BROKERS
-from support import Cluster, announce, apache_kafka, eventually, jar_version, java, output_of, same_sequence, started
+from programs import JAVA, Program
+from support import Cluster, announce, eventually, java, output_of, same_sequence, started
 
 GUIDE = (harness.ROOT / "docs" / "guides" / "migration.md").read_text()
-CONFIGURE, START, REMAINING, KAFKA_GROUPS, MILENA_GROUPS, CLEAN_UP = re.findall(r"^```sh\n(.*?)^```", GUIDE, re.DOTALL | re.MULTILINE)
-(NOTHING_REMAINS,) = re.findall(r"^```text\n(.*?)^```", GUIDE, re.DOTALL | re.MULTILINE)
-TOPICS = ["orders", "payments"]
-SHELL = ["bash", "-e", "-o", "pipefail", "-c"]
-written: list[bytes] = []
-consumed: list[bytes] = []
+CREATE, START, LIST, MOVE, PROMOTE, VERIFY, DELETE = re.findall(r"^```sh\n(.*?)^```", GUIDE, re.DOTALL | re.MULTILINE)
+SETTINGS = ["group.initial.rebalance.delay.ms=0", "group.min.session.timeout.ms=1000", "log.cleaner.backoff.ms=1000",
+            "offsets.topic.num.partitions=2", "offsets.topic.replication.factor=3", "transaction.state.log.num.partitions=2",
+            "transaction.state.log.replication.factor=3", "transaction.state.log.min.isr=2"]
+ORDER = '{"type": "record", "name": "Order", "fields": [{"name": "number", "type": "long"}%s]}'
+ORDERS = SerializationContext("orders", MessageField.VALUE)
+numbers = itertools.count()
+orders: list[int] = []
+billed: list[int] = []
+payments: list[bytes] = []
+addresses: dict[bytes, bytes | None] = {}
+words: collections.Counter[bytes] = collections.Counter()
 
 
-class Application(threading.Thread):
-    """Writes orders until `stop_producing`, and reads both topics in the group `billing` until `stop`."""
+class Loop(threading.Thread):
+    """Repeats a step until `stop`, which raises the step's error if there was one."""
 
-    def __init__(self, cluster: Cluster) -> None:
+    def __init__(self, step: Callable[[], None], end: Callable[[], None] = lambda: None) -> None:
         super().__init__(daemon=True)
-        self.cluster = cluster
-        self.producing, self.stopping = True, False
-        self.write_lock = threading.Lock()
+        self.step, self.end = step, end
+        self.stopping = threading.Event()
+        self.error: Exception | None = None
         self.start()
 
     def run(self) -> None:
-        producer = Producer({**self.cluster.settings, "enable.idempotence": True})
-        consumer = Consumer({**self.cluster.settings, "group.id": "billing", "auto.offset.reset": "earliest",
-                             "auto.commit.interval.ms": 1000})
-        consumer.subscribe(TOPICS)
-        while not self.stopping:
-            with self.write_lock:
-                if self.producing:
-                    value = f"order {len(written)}".encode()
-                    producer.produce("orders", value, partition=len(written) % 2)
-                    producer.flush()
-                    written.append(value)
-            consumed.extend(message.value() for message in consumer.consume(1000, 0.1) if message.error() is None)
-        consumer.close()
-
-    def stop_producing(self) -> None:
-        with self.write_lock:
-            self.producing = False
+        try:
+            while not self.stopping.wait(0.1):
+                self.step()
+            self.end()
+        except Exception as error:
+            self.error = error
 
     def stop(self) -> None:
-        self.stopping = True
-        self.join(120)
+        self.stopping.set()
+        self.join(240)
+        true(not self.is_alive() and self.error is None, f"an application failed: {self.error!r}")
 
 
-def write_payments() -> None:
-    """Write a committed, an aborted and another committed transaction."""
-    producer = Producer({**source.settings, "transactional.id": "payments"})
+def shop(cluster: Cluster, registry: str, more_fields: str = "") -> Loop:
+    """Writes Avro orders, the addresses of a compacted topic, and the input of both word counts."""
+    errors: list[object] = []
+    producer = Producer({**cluster.settings, "enable.idempotence": True, "on_delivery": lambda error, _: error and errors.append(error)})
+    serialize = AvroSerializer(SchemaRegistryClient({"url": registry}), ORDER % more_fields)
+
+    def step() -> None:
+        number = next(numbers)
+        key, word = f"customer {number % 7}".encode(), f"word{number * number % 23}".encode()
+        addresses[key] = f"street {number}".encode() if number % 5 else None
+        producer.produce("orders", serialize({"number": number}, ORDERS), partition=number % 2)
+        producer.produce("addresses", addresses[key], key=key)
+        producer.produce("words", word, partition=number % 2)
+        producer.poll(0)
+        orders.append(number)
+        words[word] += 1
+    return Loop(step, lambda: equal((producer.flush(200), errors), (0, []), "unsent records and errors"))
+
+
+def bank(cluster: Cluster) -> Loop:
+    """Commits two of three transactions."""
+    producer = Producer({**cluster.settings, "transactional.id": "bank", "transaction.timeout.ms": 200_000})
     producer.init_transactions(120)
-    for batch in ("first", "aborted", "last"):
-        values = [f"payment {batch} {number}".encode() for number in range(10)]
+
+    def step() -> None:
+        number = next(numbers)
+        values = [f"payment {number} {part}".encode() for part in range(3)]
         producer.begin_transaction()
         for value in values:
             producer.produce("payments", value)
-        producer.flush()
-        if batch == "aborted":
-            producer.abort_transaction(120)
-        else:
-            producer.commit_transaction(120)
-            written.extend(values)
+        producer.flush(200)
+        try:
+            if number % 3:
+                producer.commit_transaction(200)
+                return payments.extend(values)
+        except KafkaException as error:
+            if not error.args[0].txn_requires_abort():
+                raise
+        producer.abort_transaction(200)
+    return Loop(step)
 
 
-def install_commands() -> None:
-    """Put `milena` on the PATH, and a script that starts the same class as Kafka's connect-mirror-maker.sh."""
-    directory = pathlib.Path("bin").resolve()
-    directory.mkdir()
-    (directory / "milena").symlink_to(harness.milena_binary().resolve())
-    script = directory / "connect-mirror-maker.sh"
-    script.write_text(f'#!/bin/sh\nexec {shlex.join(java("org.apache.kafka.connect.mirror.MirrorMaker"))} "$@"\n')
-    script.chmod(0o755)
-    os.environ.update(PATH=f"{directory}:{os.environ['PATH']}", KAFKA=source.brokers, MILENA=BROKERS, TOPICS="|".join(TOPICS))
+def billing(cluster: Cluster, registry: str) -> Loop:
+    consumer = Consumer({**cluster.settings, "group.id": "billing", "auto.offset.reset": "earliest", "enable.auto.commit": False,
+                         "session.timeout.ms": 300_000})
+    consumer.subscribe(["orders"])
+    deserialize = AvroDeserializer(SchemaRegistryClient({"url": registry}))
+
+    def step() -> None:
+        billed.extend(deserialize(it.value(), ORDERS)["number"] for it in consumer.consume(1000, 0.1) if it.error() is None)
+
+    def end() -> None:
+        consumer.commit(asynchronous=False)
+        consumer.close()
+    return Loop(step, end)
 
 
-def lags(command: str) -> list[str]:
-    """Return the LAG column of the group `billing`, ordered by topic and partition."""
-    return [row[5] for row in sorted(line.split() for line in output_of(*SHELL, command).splitlines()) if row[:1] == ["billing"]]
+def processors(cluster: Cluster) -> list[Program]:
+    """Start Kafka Streams and Spark, each with the state of its last run."""
+    at = ["env", f"BROKERS={cluster.brokers}"]
+    streams = [*JAVA, "-cp", os.environ["STREAMS_CLASSES"], "WordCount", "words", "totals", "state", "session.timeout.ms=10000",
+               "transaction.timeout.ms=20000"]
+    opened = [f"--add-opens=java.base/{package}=ALL-UNNAMED" for package in ("sun.nio.ch", "java.nio", "java.lang.invoke")]
+    return [started("streams", [*at, *streams]), started("spark", [*at, *java(*opened, "SparkJobs", "alone")])]
 
 
-def topics_of(cluster: Cluster) -> list[str]:
-    return sorted(name for name in cluster.admin.list_topics(timeout=30).topics if not name.startswith("__"))
+def with_registry(directory: pathlib.Path | str, overrides: Sequence[str] = ()) -> harness.Milena:
+    node = harness.Milena(directory, [*overrides, "milena.registry.enable=true"])
+    node.overrides.append(f"milena.registry.listener=127.0.0.1:{node.port + 2}")
+    return node
 
 
-announce("MirrorMaker 2", f"{jar_version('connect-mirror')}, from Kafka {kafka.VERSION}")
-server, source = Cluster(), apache_kafka()
-install_commands()
-source.create("orders", 2, {"retention.ms": "86400000"})
-source.create("payments", 1)
-write_payments()
-application = Application(source)
-output_of(*SHELL, CONFIGURE)
-mirror_maker = started("mirror-maker", [*SHELL, START])
+def registry_of(node: harness.Broker) -> str:
+    return f"http://127.0.0.1:{node.port + 2}"
 
-with check("the [migration guide](../guides/migration.md) copies live topics and their configuration, without aborted records"):
-    eventually("the payments are copied", lambda: server.ends("payments"), [20], mirror_maker)
-    eventually("orders are copied", lambda: sum(server.ends("orders")) > 20, program=mirror_maker)
-    # While MirrorMaker is paused, the guide's command must show records that remain.
-    mirror_maker.pause()
-    try:
-        count = len(written)
-        eventually("more orders are written", lambda: len(written) > count + 4)
-        application.stop_producing()
-        remaining = dict(line.split() for line in output_of(*SHELL, REMAINING).splitlines())
-        true(int(remaining["orders:0"]) > 0, f"nothing remains while MirrorMaker is paused: {remaining}")
-    finally:
-        mirror_maker.resume()
-    eventually("the remaining offsets", lambda: output_of(*SHELL, REMAINING), NOTHING_REMAINS, mirror_maker)
-    for topic in TOPICS:
-        for copy, original in zip(server.values(topic), source.values(topic), strict=True):
-            same_sequence(copy, original, topic)
-    orders = ConfigResource(ResourceType.TOPIC, "orders")
-    equal(server.admin.describe_configs([orders])[orders].result(60)["retention.ms"].value, "86400000", "the retention")
-    topics = server.admin.list_topics(timeout=30).topics.values()
-    equal({len(topic.partitions[0].replicas) for topic in topics}, {len(BROKERS.split(","))}, "the replication factors")
 
-with check("a consumer group moves to Milena and reads every record exactly once"):
-    eventually("no lag on Kafka, apart from the last marker", lambda: lags(KAFKA_GROUPS) in (["0", "0", "0"], ["0", "0", "1"]))
-    application.stop()
-    eventually("the lag on Milena", lambda: lags(MILENA_GROUPS), ["0", "0", "0"], mirror_maker)
-    mirror_maker.stop()
-    count = len(written)
-    application = Application(server)
-    eventually("orders are written to Milena", lambda: len(written) > count + 20)
-    application.stop_producing()
-    eventually("the last orders are consumed", lambda: len(consumed) >= len(written))
-    application.stop()
-    same_sequence(sorted(consumed), sorted(written), "the consumed records")
+def shell(block: str) -> str:
+    return output_of("bash", "-e", "-c", f"exec 2>&1\n{block}")
 
-with check("no topic of MirrorMaker remains in either cluster"):
-    output_of(*SHELL, CLEAN_UP)
-    eventually("the topics of Milena", lambda: topics_of(server), TOPICS)
-    equal(topics_of(source), TOPICS, "the topics of Kafka")
 
+def restart(node: harness.Broker, seconds: float = 3) -> None:
+    node.kill()
+    time.sleep(seconds)
+    node.start()
+
+
+def latest(cluster: Cluster, topic: str) -> dict[bytes, bytes]:
+    values = {it.key(): it.value() for partition in cluster.read(topic) for it in partition}
+    return {key: value for key, value in values.items() if value is not None}
+
+
+def wait_for_counts(cluster: Cluster, total: int) -> None:
+    eventually("the counts of Streams", lambda: sum(map(len, cluster.read("totals"))) >= total, program=programs[0])
+    eventually("the counts of Spark", lambda: sum(map(int, latest(cluster, "word-counts").values())) >= total, program=programs[1])
+
+
+announce("Apache Kafka", kafka.VERSION)
+harness.Kafka.jvm_options = ["-Xmx384m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"]
+old_nodes = harness.Cluster("kafka", [*SETTINGS, "log.cleaner.dedupe.buffer.size=4194304"], harness.Kafka)
+new_nodes = harness.Cluster("milena", SETTINGS, with_registry)
+old_registry = with_registry("registry")
+harness.start(*old_nodes.nodes, *new_nodes.nodes, old_registry)
+old, new = Cluster(old_nodes.addresses), Cluster(new_nodes.addresses)
+pathlib.Path("bin").mkdir()
+pathlib.Path("bin/milena").symlink_to(harness.milena_binary().resolve())
+os.environ.update(PATH=f"{pathlib.Path('bin').resolve()}:{os.environ['PATH']}", KAFKA=old.brokers, REGISTRY=registry_of(old_registry),
+                  MILENA_BOOTSTRAP_SERVER=new.brokers, SPARK_LOCAL_IP="127.0.0.1", SPARK_LOCAL_HOSTNAME="localhost")
+for name, partitions in (("orders", 2), ("payments", 1), ("words", 2), ("totals", 2), ("word-counts", 1)):
+    old.create(name, partitions)
+old.create("addresses", 1, {"cleanup.policy": "compact", "segment.ms": "2000", "min.cleanable.dirty.ratio": "0.01"})
+# The orders' schema does not get the first id, which a new registry would issue.
+AvroSerializer(SchemaRegistryClient({"url": registry_of(old_registry)}), '"long"')(1, SerializationContext("other", MessageField.VALUE))
+producers = [shop(old, registry_of(old_registry)), bank(old)]
+consumer = billing(old, registry_of(old_registry))
+programs = processors(old)
+wait_for_counts(old, 50)
+
+with check("the [migration guide](../guides/migration.md) mirrors a live cluster while nodes of both are killed"):
+    has(shell(CREATE), "Source cluster", "Created mirror old")
+    has(shell(START), "Started mirror old")
+    for node in (new_nodes.nodes[0], old_nodes.nodes[1], new_nodes.nodes[2]):
+        restart(node)
+        count = len(orders)
+        eventually("orders are mirrored", lambda count=count: sum(Cluster(new.brokers).ends("orders")) > count)
+    eventually("all topics are mirroring", lambda: "\t8 mirroring\t" in shell(LIST))
+
+with check("a consumer group moves while its producers stay, and reads Avro records with Milena's registry"):
+    consumer.stop()
+    has(shell(MOVE), "Moved group billing")
+    consumer = billing(new, registry_of(new_nodes.nodes[0]))
+    count = len(orders)
+    eventually("new orders are billed", lambda: len(billed) > count + 10)
+
+with check("the promotion survives a kill, and the comparison finds both clusters equal"):
+    for application in (*producers, *programs):
+        application.stop()
+    killer = threading.Timer(1.5, restart, [new_nodes.nodes[1]])
+    killer.start()
+    has(shell(PROMOTE), "Promoted 8 topics", "all records of the source")
+    killer.join()
+    has(shell(VERIFY), "The clusters are equal")
+
+with check("idempotent and transactional producers, Kafka Streams and Spark resume with nothing lost or repeated"):
+    for node in (*old_nodes.nodes, old_registry):
+        node.kill()
+    new.connect()
+    count, paid = len(orders), len(payments)
+    producers = [shop(new, registry_of(new_nodes.nodes[0]), ', {"name": "note", "type": "string", "default": ""}'), bank(new)]
+    programs = processors(new)
+    eventually("more orders and payments", lambda: len(orders) > count + 50 and len(payments) > paid + 30)
+    for application in producers:
+        application.stop()
+    wait_for_counts(new, words.total())
+    eventually("the last orders are billed", lambda: len(billed) >= len(orders))
+    consumer.stop()
+    same_sequence(sorted(billed), orders, "the billed orders")
+    same_sequence(new.values("payments")[0], payments, "the payments")
+    equal(latest(new, "addresses"), {key: value for key, value in addresses.items() if value}, "the addresses")
+    equal({key: int(value) for key, value in latest(new, "word-counts").items()}, dict(words), "the counts of Spark")
+    totals = collections.defaultdict(list)
+    for record in itertools.chain(*new.read("totals")):
+        totals[record.key()].append(int.from_bytes(record.value(), "big"))
+    equal(dict(totals), {word: list(range(1, count + 1)) for word, count in words.items()}, "the counts of Streams")
+    has(shell(DELETE), "Deleted mirror old")
+
+new_nodes.kill()
 finish()

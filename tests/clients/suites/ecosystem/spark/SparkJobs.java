@@ -17,7 +17,7 @@ import org.apache.spark.streaming.kafka010.HasOffsetRanges;
 import org.apache.spark.streaming.kafka010.KafkaUtils;
 import org.apache.spark.streaming.kafka010.LocationStrategies;
 
-/** Counts words with Structured Streaming, in a local Spark. The arguments add a second job: `batch TIMESTAMP` or `dstream`. */
+/** Counts words with Structured Streaming, in a local Spark. The arguments can add a second job: `batch TIMESTAMP` or `dstream`. */
 public final class SparkJobs {
     private SparkJobs() {
     }
@@ -35,7 +35,7 @@ public final class SparkJobs {
             .getOrCreate();
         if (arguments[0].equals("batch")) {
             copySince(spark, brokers, arguments[1]);
-        } else {
+        } else if (arguments[0].equals("dstream")) {
             startDStream(spark, brokers);
         }
         countWords(spark, brokers).awaitTermination();

@@ -1,0 +1,122 @@
+use super::*;
+use crate::controller::tests::{Cluster, topic};
+use crate::controller::{Reply, Request};
+use crate::recovery::recovered_records;
+use crate::{Image, PartitionImage};
+use milena_wire::model::Uuid;
+use milena_wire::model::mirror::{PartitionState, Promotion};
+
+fn change(cluster: &mut Cluster, change: MirrorChange) -> Result<(), Refusal> {
+    let request = Request::Mirror {
+        name: "old".to_owned(),
+        change,
+        now: Timestamp(1),
+    };
+    let Reply::Mirror(results) = cluster.submit(request) else {
+        panic!("another reply");
+    };
+    results?.into_iter().collect()
+}
+
+fn apply(cluster: &mut Cluster, action: Action) {
+    let topics = ".*".to_owned();
+    change(cluster, MirrorChange::Apply { topics, action }).unwrap();
+}
+
+fn follow(cluster: &mut Cluster, name: &str) -> Result<(), Refusal> {
+    let new = NewMirrorTopic {
+        topic: topic(name, 1, 1),
+        source_id: Uuid([9; 16]),
+        source_epoch: LeaderEpoch(70),
+    };
+    change(cluster, MirrorChange::FollowTopics(vec![new]))
+}
+
+fn mirroring() -> Cluster {
+    let mut cluster = Cluster::of(1);
+    let create = MirrorChange::Create {
+        source_cluster_id: "source".to_owned(),
+        properties: Properties::default(),
+    };
+    change(&mut cluster, create).unwrap();
+    apply(&mut cluster, Action::Start { exclude: None });
+    follow(&mut cluster, "letters").unwrap();
+    cluster
+}
+
+fn partition(cluster: &Cluster) -> PartitionImage {
+    cluster.image().topic("letters").unwrap().partitions[0].clone()
+}
+
+fn mode(image: &Image) -> TopicMode {
+    image.mirrors.topics.values().next().unwrap().mode
+}
+
+fn report_promotion(cluster: &mut Cluster, leader_epoch: LeaderEpoch) {
+    let report = PartitionReport {
+        key: (cluster.image().topic("letters").unwrap().id, 0),
+        leader_epoch,
+        state: PartitionState::Promoted(Promotion {
+            end: Offset(3),
+            is_planned: false,
+            source_end: None,
+            aborted_count: 0,
+            aborted: Vec::new(),
+        }),
+    };
+    let (leader, partitions) = (BrokerId(1), vec![report]);
+    change(cluster, MirrorChange::Report { leader, partitions }).unwrap();
+}
+
+#[test]
+fn epochs_and_producer_ids_start_above_those_of_the_source() {
+    let cluster = mirroring();
+    assert!(partition(&cluster).leader_epoch > LeaderEpoch(70));
+    assert!(cluster.image().next_producer_id >= PRODUCER_ID_GAP);
+}
+
+#[test]
+fn a_mirror_takes_over_no_local_or_internal_topic() {
+    let mut cluster = mirroring();
+    cluster.topic(topic("local", 1, 1));
+    let taken = follow(&mut cluster, "local");
+    assert!(matches!(taken, Err(Refusal::TopicAlreadyExists(_))));
+    follow(&mut cluster, "_schemas").unwrap_err();
+}
+
+#[test]
+fn only_the_current_leader_completes_a_promotion_and_nothing_reverts_it() {
+    let mut cluster = mirroring();
+    let copying = partition(&cluster).leader_epoch;
+    report_promotion(&mut cluster, copying);
+    assert_eq!(mode(cluster.image()), TopicMode::Mirroring);
+    apply(&mut cluster, Action::Stop);
+    apply(&mut cluster, Action::Resume);
+    report_promotion(&mut cluster, copying);
+    assert_eq!(mode(cluster.image()), TopicMode::Promoting);
+    change(&mut cluster, MirrorChange::Delete).unwrap_err();
+    let sealing = partition(&cluster).leader_epoch;
+    report_promotion(&mut cluster, sealing);
+    assert_eq!(mode(cluster.image()), TopicMode::Promoted);
+    follow(&mut cluster, "later").unwrap_err();
+    change(&mut cluster, MirrorChange::Delete).unwrap();
+    assert_eq!(partition(&cluster).mirror, None);
+}
+
+#[test]
+fn a_snapshot_keeps_mirrors_and_a_quorum_recovery_pauses_them() {
+    let cluster = mirroring();
+    let replayed = |records: Vec<MetadataRecord>| {
+        let mut image = Image::default();
+        records.iter().for_each(|record| image.replay(record));
+        image
+    };
+    let image = cluster.image();
+    let copy = replayed(image.to_records());
+    assert_eq!(
+        (&copy.mirrors, &copy.topics),
+        (&image.mirrors, &image.topics)
+    );
+    let recovered = replayed(recovered_records(image, Timestamp(2)));
+    assert_eq!(mode(&recovered), TopicMode::Paused);
+}

@@ -1,0 +1,31 @@
+//! Passes the Mirrors requests of clients to the thread of mirrors, and maps its errors.
+
+use std::sync::Arc;
+
+use crate::monitoring::BrokerView;
+use milena_api::errors::ApiError;
+use milena_mirror::MirrorError;
+use milena_wire::model::ErrorCode;
+use milena_wire::model::mirror::{MirrorResponse, Operation};
+
+pub(super) async fn execute(
+    view: Option<Arc<BrokerView>>,
+    operation: Operation,
+) -> Result<MirrorResponse, ApiError> {
+    let view = view.ok_or(ErrorCode::BrokerNotAvailable)?;
+    let lists_all = operation == Operation::Describe { mirror: None };
+    if lists_all && view.image.load().mirrors.by_name.is_empty() {
+        return Ok(MirrorResponse::default());
+    }
+    let link = Arc::clone(&view.mirrors);
+    drop(view);
+    link.execute(operation).await.map_err(|error| {
+        let code = match &error {
+            MirrorError::Refused(refusal) => return refusal.into(),
+            MirrorError::Undecided => ErrorCode::RequestTimedOut,
+            MirrorError::Invalid(_) | MirrorError::OtherCluster { .. } => ErrorCode::InvalidRequest,
+            _ => ErrorCode::BrokerNotAvailable,
+        };
+        ApiError::new(code, error.to_string())
+    })
+}

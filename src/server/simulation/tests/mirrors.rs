@@ -1,0 +1,290 @@
+//! Mirrors one cluster of three nodes into another, while nodes of both fail, and then promotes.
+//!
+//! The mirror's batches must equal the source's, a planned promotion must lose nothing, and old and
+//! new producers must be stored exactly once afterwards.
+
+mod conditions;
+mod producers;
+mod site;
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use tokio::task::spawn_local;
+
+use self::producers::{Acknowledged, Producer};
+use self::site::{Log, MIRROR, Pair, Site, retry};
+use super::seeds::try_scenario;
+use crate::simulation::Simulation;
+use milena_client::{NewTopic, OffsetAndMetadata};
+use milena_wire::model::mirror::{Action, Operation, PartitionState, TopicMode};
+use milena_wire::model::{Offset, TopicPartition};
+
+const PLAIN: &str = "letters";
+const COMPACTED: &str = "addresses";
+const PARTITIONS: [(&str, i32); 3] = [(PLAIN, 0), (PLAIN, 1), (COMPACTED, 0)];
+const GROUP: &str = "readers";
+
+/// What a trial contains besides its faults.
+#[derive(Debug, Clone, Copy)]
+struct Variant {
+    is_planned: bool,
+    is_tiered: bool,
+    /// The source holds unclean elections and deletes records, and the operator recovers.
+    is_lossy: bool,
+}
+
+#[test]
+fn a_mirror_equals_its_source_and_its_promotion_loses_nothing() {
+    try_scenario(4, |seed| {
+        Simulation::run(seed, async |simulation| {
+            super::init_logging(&simulation);
+            let is_lossy = simulation.below(4) == 0;
+            let variant = Variant {
+                is_planned: is_lossy || simulation.below(2) == 0,
+                // A tier keeps a mirror from following a truncation.
+                is_tiered: !is_lossy && simulation.below(3) == 0,
+                is_lossy,
+            };
+            log::info!("{variant:?}");
+            trial(simulation, variant).await;
+        });
+    });
+}
+
+async fn trial(simulation: Simulation, variant: Variant) {
+    let pair = Rc::new(Pair::start(&simulation, variant.is_tiered).await);
+    create_topics(&pair.old, variant).await;
+    let mut producers = Vec::new();
+    for number in 0..4 {
+        producers.push(Producer::start(&pair.old, number, number >= 2).await);
+    }
+    let is_writing = Rc::new(Cell::new(true));
+    let writers = producers.into_iter().map(|it| {
+        let is_writing = Rc::clone(&is_writing);
+        spawn_local(it.run(is_writing, variant.is_lossy))
+    });
+    let writers: Vec<_> = writers.collect();
+    simulation
+        .pass(Duration::from_millis(simulation.below(10_000)))
+        .await;
+    pair.mirror(&mirror_settings(variant)).await;
+    let faults = pair.inject_faults(variant.is_lossy);
+    for _ in 0..5 + simulation.below(20) {
+        simulation.pass(Duration::from_secs(2)).await;
+        disturb_source(&pair, variant).await;
+    }
+    if !variant.is_planned {
+        pair.status_when(|it| it.topics.len() == 2).await;
+        promote(&pair, Action::Stop, variant).await;
+    }
+    is_writing.set(false);
+    let mut producers = Vec::new();
+    for writer in writers {
+        producers.push(writer.await.unwrap());
+    }
+    let mut faults = Some(faults);
+    if variant.is_lossy {
+        // An election after the promotion would change the source once more.
+        faults.take().unwrap().end().await;
+    }
+    if variant.is_planned {
+        let offsets = commit_ends(&pair.old).await;
+        pair.status_when(|it| it.topics.len() == 2).await;
+        promote(&pair, Action::Promote, variant).await;
+        assert_eq!(pair.new.committed(GROUP).await, offsets);
+    }
+    let before: Vec<_> = producers
+        .iter_mut()
+        .flat_map(Producer::take_acknowledged)
+        .collect();
+    let after = write_after_promotion(&pair.new, producers).await;
+    if let Some(faults) = faults {
+        faults.end().await;
+    }
+    check(&pair, variant, &before, &after).await;
+}
+
+async fn create_topics(source: &Site, variant: Variant) {
+    let topic = |name: &str| {
+        let topic = NewTopic::new(name).config("segment.ms", "3000");
+        match variant.is_lossy {
+            false => topic,
+            true => topic
+                .replication_factor(2)
+                .config("min.insync.replicas", "1")
+                .config("unclean.leader.election.enable", "true"),
+        }
+    };
+    source.create(topic(PLAIN).partitions(2)).await;
+    let compacted = NewTopic::new(COMPACTED).config("segment.ms", "3000");
+    let compacted = compacted.config("cleanup.policy", "compact");
+    source
+        .create(compacted.config("min.cleanable.dirty.ratio", "0.01"))
+        .await;
+}
+
+fn mirror_settings(variant: Variant) -> Vec<(&'static str, &'static str)> {
+    let tiering = [
+        ("mirror.topic.config.remote.storage.enable", "true"),
+        ("mirror.topic.config.local.retention.ms", "4000"),
+    ];
+    let tiering = tiering.into_iter().filter(|_| variant.is_tiered);
+    tiering
+        .chain([("mirror.replication.factor", "3")])
+        .collect()
+}
+
+/// Moves a group's offset, and in a lossy trial sometimes deletes records and recovers.
+async fn disturb_source(pair: &Pair, variant: Variant) {
+    let simulation = &pair.old.simulation;
+    let key = TopicPartition::new(PLAIN, 0);
+    let offset = Offset(i64::try_from(simulation.below(100)).unwrap());
+    let commit = BTreeMap::from([(key.clone(), OffsetAndMetadata::new(offset, ""))]);
+    // Faults make these fail, which no check depends on.
+    let _ = pair
+        .old
+        .admin
+        .alter_consumer_group_offsets(GROUP, commit)
+        .await;
+    if variant.is_lossy && simulation.below(8) == 0 {
+        let all = BTreeMap::from([(key, Offset(-1))]);
+        let _ = pair.old.admin.delete_records(all).await;
+    }
+    recover(pair, variant).await;
+}
+
+/// Requires that partitions fail only in a lossy trial, and lets them follow the source there.
+async fn recover(pair: &Pair, variant: Variant) -> bool {
+    let status = pair.status_when(|_| true).await;
+    let partitions = || status.topics.iter().flat_map(|topic| &topic.partitions);
+    if partitions().any(|it| matches!(it.state, PartitionState::Failed(_))) {
+        assert!(variant.is_lossy, "{status:#?}");
+        let _ = pair.try_to_apply(Action::Recover).await;
+    }
+    status
+        .topics
+        .iter()
+        .all(|it| it.mode == TopicMode::Promoted)
+}
+
+async fn commit_ends(source: &Site) -> BTreeMap<TopicPartition, Offset> {
+    let mut ends = BTreeMap::new();
+    for (topic, index) in PARTITIONS {
+        let end = source.log((topic, index)).await.end;
+        ends.insert(TopicPartition::new(topic, index), Offset(end));
+    }
+    source.commit(GROUP, &ends).await;
+    ends
+}
+
+async fn promote(pair: &Pair, action: Action, variant: Variant) {
+    pair.is_turbulent.set(true);
+    retry("the promotion", async || {
+        let applied = pair.try_to_apply(action.clone()).await;
+        let is_done = recover(pair, variant).await;
+        (applied.is_ok() || is_done).then_some(()).ok_or(applied)
+    })
+    .await;
+    pair.old.simulation.pass(Duration::from_secs(5)).await;
+    pair.is_turbulent.set(false);
+    retry("the end of the promotion", async || {
+        if recover(pair, variant).await {
+            return Ok(());
+        }
+        Err(pair.status_when(|_| true).await)
+    })
+    .await;
+}
+
+/// New producers start before the old ones, which keep their ids and sequences.
+async fn write_after_promotion(site: &Site, old: Vec<Producer>) -> Vec<Acknowledged> {
+    let mut producers = Vec::new();
+    for number in 0..6 {
+        producers.push(Producer::start(site, 10 + number, number >= 4).await);
+    }
+    for producer in old {
+        producers.push(producer.move_to(site).await);
+    }
+    let mut acknowledged = Vec::new();
+    for _ in 0..2 {
+        for producer in &mut producers {
+            producer.write_round(&PARTITIONS, true).await.unwrap();
+            acknowledged.extend(producer.take_acknowledged());
+        }
+    }
+    acknowledged
+}
+
+async fn check(pair: &Pair, variant: Variant, before: &[Acknowledged], after: &[Acknowledged]) {
+    let status = pair
+        .status_when(|it| it.topics.iter().all(|it| it.mode == TopicMode::Promoted))
+        .await;
+    for key in PARTITIONS {
+        let topic = status.topics.iter().find(|it| it.name == key.0).unwrap();
+        let state = &topic.partitions[usize::try_from(key.1).unwrap()].state;
+        let PartitionState::Promoted(promotion) = state else {
+            panic!("{key:?} is {state:?}");
+        };
+        let end = promotion.end.0;
+        let (source, copy) = (pair.old.log(key).await, pair.new.stable_log(key).await);
+        assert_eq!(promotion.is_planned, variant.is_planned);
+        assert!(
+            end == source.end || !variant.is_planned && end < source.end,
+            "{key:?}: {end} of {}",
+            source.end
+        );
+        if key.0 == PLAIN {
+            let start = source.start.max(copy.start);
+            assert!(
+                copy.start <= source.start,
+                "{key:?} starts at {}",
+                copy.start
+            );
+            assert_eq!(
+                copy.batches_in(start..end),
+                source.batches_in(start..end),
+                "{key:?}"
+            );
+        }
+        let is_copied = variant.is_planned && !variant.is_lossy;
+        let expected = before.iter().filter(|_| is_copied).chain(after);
+        check_stored(&copy, expected.filter(|it| it.partition == key));
+    }
+    if variant.is_planned {
+        let verdict = pair.verify(&status).await;
+        assert!(
+            verdict.differences.is_empty() && verdict.unknown.is_empty(),
+            "{verdict:#?}"
+        );
+    }
+    let mirror = MIRROR.to_owned();
+    pair.new
+        .admin
+        .mirror(Operation::Delete { mirror })
+        .await
+        .unwrap();
+}
+
+/// Requires that each record is at its offset and nowhere else, unless its key has a later one.
+fn check_stored<'a>(log: &Log, expected: impl Iterator<Item = &'a Acknowledged>) {
+    let expected: Vec<_> = expected.collect();
+    for record in &expected {
+        let found = log
+            .committed
+            .iter()
+            .filter(|(_, value)| *value == record.value);
+        let found: Vec<_> = found.map(|(offset, _)| *offset).collect();
+        let is_superseded = record.partition.0 == COMPACTED
+            && expected
+                .iter()
+                .any(|it| it.key == record.key && it.offset > record.offset);
+        let is_right = match record.is_committed {
+            true => found == [record.offset] || found.is_empty() && is_superseded,
+            false => found.is_empty(),
+        };
+        assert!(is_right, "{record:?} is stored at {found:?}");
+    }
+}
