@@ -254,10 +254,15 @@ impl Command<'_> {
 
     async fn start(&self) -> Done {
         let advice = ", so nothing was started; correct them, or use --exclude or --force";
-        self.fail_on_errors(&self.check(None).await?, advice)?;
+        let check = self.check(None).await?;
+        self.fail_on_errors(&check, advice)?;
         let exclude = self.arguments.exclude.clone();
         self.change(self.apply(Action::Start { exclude }), "Started")
-            .await
+            .await?;
+        if self.arguments.force {
+            return Ok(());
+        }
+        wait::for_topics(self, &check.topics).await
     }
 
     fn confirm(&self, question: &str) -> Done {

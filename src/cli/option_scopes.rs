@@ -68,7 +68,7 @@ const SCOPES: &[(&str, &str, &str)] = &[
     ("mirrors", "--exclude", "--create --check --start"),
     ("mirrors", "--group", "--move"),
     ("mirrors", "--force", "--start --recover --stop"),
-    ("mirrors", "--timeout", "--move --promote --stop --verify"),
+    ("mirrors", "--timeout", "--start --move --promote --stop --verify"),
     ("produce", "--ignore-partitions --new-timestamps", "--input=json"),
     ("produce", "--key-version --key-message", "--key-schema"),
     ("produce", "--value-version --value-message", "--value-schema"),

@@ -60,6 +60,8 @@ pub struct Delta {
     pub features_changed: bool,
     /// Whether the throttle of the rebalance changed.
     pub throttle_changed: bool,
+    /// Whether a mirror or the mode of a mirror topic changed.
+    pub mirrors_changed: bool,
 }
 
 impl Delta {
@@ -162,6 +164,7 @@ impl Touched {
         let mut delta = Delta {
             features_changed: before.features != after.features,
             throttle_changed: before.operations.throttle() != after.operations.throttle(),
+            mirrors_changed: before.mirrors != after.mirrors,
             ..Delta::default()
         };
         for id in &self.topics {

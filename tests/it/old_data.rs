@@ -52,6 +52,9 @@ struct Expected {
     is_deletion_held: bool,
     #[serde(default)]
     groups_of_alice: Vec<String>,
+    /// The end of each topic of a mirror, and whether it is still read-only.
+    #[serde(default)]
+    mirror_topics: BTreeMap<String, (i64, bool)>,
     /// The responses of the schema registry, by path.
     #[serde(default)]
     registry: BTreeMap<String, serde_json::Value>,
@@ -445,6 +448,11 @@ async fn opens(fixture: &str) {
         let is_held = milena::metadata::deletion_hold::stored(&broker.image());
         assert_eq!(is_held == Some(true), seen.is_deletion_held);
         let image = broker.image();
+        for (name, expected) in &seen.mirror_topics {
+            let offsets = broker.partition(name, 0).offsets().await.expect("offsets");
+            let is_mirrored = image.is_mirrored(&image.topic(name).expect("the topic").id);
+            assert_eq!((offsets.end.0, is_mirrored), *expected, "{name}");
+        }
         let groups = image
             .security
             .members

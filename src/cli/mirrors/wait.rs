@@ -1,4 +1,4 @@
-//! Waits for a promotion or the move of a group, and says what it waits for.
+//! Waits for new topics, a promotion or the move of a group, and says what it waits for.
 
 use std::time::Duration;
 
@@ -58,6 +58,30 @@ pub(super) async fn for_group(command: &Command<'_>, group: &str) -> Done {
         };
         let reason = format!("the group {} is not moved: {reason}", shown(group));
         waiter.wait(reason).await?;
+    }
+}
+
+/// Waits until the topics that a mirror has started to copy exist.
+pub(super) async fn for_topics(command: &Command<'_>, names: &[String]) -> Done {
+    let mut waiter = Waiter::new(command);
+    loop {
+        let status = command.status().await?;
+        let is_missing = |name: &&String| {
+            status
+                .topics
+                .binary_search_by(|it| it.name.cmp(name))
+                .is_err()
+        };
+        let Some(name) = names.iter().find(is_missing) else {
+            return Ok(());
+        };
+        let notes = status.notes.iter().map(|note| format!("; {note}"));
+        let reason = format!(
+            "{} is not created yet{}",
+            shown(name),
+            notes.collect::<String>()
+        );
+        waiter.wait(reason).await.map_err(Failure::undecided)?;
     }
 }
 

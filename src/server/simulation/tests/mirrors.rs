@@ -19,8 +19,8 @@ use self::site::{Log, MIRROR, Pair, Site, retry};
 use super::seeds::try_scenario;
 use crate::simulation::Simulation;
 use milena_client::{NewTopic, OffsetAndMetadata};
-use milena_wire::model::mirror::{Action, Operation, PartitionState, TopicMode};
-use milena_wire::model::{Offset, TopicPartition};
+use milena_wire::model::mirror::{Action, MirrorStatus, Operation, PartitionState, TopicMode};
+use milena_wire::model::{ErrorCode, Offset, TopicPartition};
 
 const PLAIN: &str = "letters";
 const COMPACTED: &str = "addresses";
@@ -100,7 +100,7 @@ async fn trial(simulation: Simulation, variant: Variant) {
         .iter_mut()
         .flat_map(Producer::take_acknowledged)
         .collect();
-    let after = write_after_promotion(&pair.new, producers).await;
+    let after = write_after_promotion(&pair.new, producers, variant).await;
     if let Some(faults) = faults {
         faults.end().await;
     }
@@ -164,10 +164,12 @@ async fn recover(pair: &Pair, variant: Variant) -> bool {
         assert!(variant.is_lossy, "{status:#?}");
         let _ = pair.try_to_apply(Action::Recover).await;
     }
-    status
-        .topics
-        .iter()
-        .all(|it| it.mode == TopicMode::Promoted)
+    is_promoted(&status)
+}
+
+fn is_promoted(status: &MirrorStatus) -> bool {
+    let modes = status.topics.iter().map(|it| it.mode);
+    modes.eq([TopicMode::Promoted; 2])
 }
 
 async fn commit_ends(source: &Site) -> BTreeMap<TopicPartition, Offset> {
@@ -200,18 +202,30 @@ async fn promote(pair: &Pair, action: Action, variant: Variant) {
 }
 
 /// New producers start before the old ones, which keep their ids and sequences.
-async fn write_after_promotion(site: &Site, old: Vec<Producer>) -> Vec<Acknowledged> {
+async fn write_after_promotion(
+    site: &Site,
+    old: Vec<Producer>,
+    variant: Variant,
+) -> Vec<Acknowledged> {
+    let is_complete = variant.is_planned && !variant.is_lossy;
     let mut producers = Vec::new();
     for number in 0..6 {
         producers.push(Producer::start(site, 10 + number, number >= 4).await);
     }
     for producer in old {
-        producers.push(producer.move_to(site).await);
+        producers.push(producer.move_to(site, is_complete).await);
     }
     let mut acknowledged = Vec::new();
     for _ in 0..2 {
         for producer in &mut producers {
-            producer.write_round(&PARTITIONS, true).await.unwrap();
+            if let Err(code) = producer.write_round(&PARTITIONS, true).await {
+                assert!(
+                    code == ErrorCode::OutOfOrderSequenceNumber.code() && !is_complete,
+                    "{code}"
+                );
+                producer.bump_epoch();
+                producer.write_round(&PARTITIONS, true).await.unwrap();
+            }
             acknowledged.extend(producer.take_acknowledged());
         }
     }
@@ -219,9 +233,7 @@ async fn write_after_promotion(site: &Site, old: Vec<Producer>) -> Vec<Acknowled
 }
 
 async fn check(pair: &Pair, variant: Variant, before: &[Acknowledged], after: &[Acknowledged]) {
-    let status = pair
-        .status_when(|it| it.topics.iter().all(|it| it.mode == TopicMode::Promoted))
-        .await;
+    let status = pair.status_when(is_promoted).await;
     for key in PARTITIONS {
         let topic = status.topics.iter().find(|it| it.name == key.0).unwrap();
         let state = &topic.partitions[usize::try_from(key.1).unwrap()].state;

@@ -75,7 +75,6 @@ def read(servers: str, topic: str) -> list[tuple[int, bytes]]:
 def start(options: list[object], topics: str) -> None:
     mirrors("--create", *options)
     mirrors("--start", *options[:2], "--topics", topics)
-    wait_until("the mirror has topics", lambda: status_of(str(options[1]))["topics"])
 
 
 def end(name: str) -> None:
@@ -131,7 +130,7 @@ def copy_from_secured(name: str, listener: str, settings: Mapping[str, object]) 
 
 
 def sasl(mechanism: str, module: str, options: str = f'username="reader" password="{PASSWORD}"') -> dict[str, object]:
-    return {"security.protocol": "SASL_SSL", **secured.trust, "sasl.mechanism": mechanism, "sasl.jaas.config": LOGIN.format(module, options)}
+    return {**over_tls, "sasl.mechanism": mechanism, "sasl.jaas.config": LOGIN.format(module, options)}
 
 
 def allow(*options: str) -> None:
@@ -158,10 +157,12 @@ secured.start()
 allow("--operation", "Read", "--operation", "DescribeConfigs", "--topic", "shared-", "--resource-pattern-type", "prefixed")
 allow("--operation", "Describe", "--group", "*")
 harness.milena("configs", "-b", secured.bootstrap, "--alter", "--user", "reader", "--add-config", f"SCRAM-SHA-512=[password={PASSWORD}]")
+over_tls = {"security.protocol": "SASL_SSL", **secured.trust}
 plain = sasl("PLAIN", "plain.Plain")
 
 with check("a client certificate from a keystore of the command's machine"):
-    keystore = {"ssl.keystore.type": "PKCS12", "ssl.keystore.location": f"{sources.certificate('reader')}.p12", "ssl.keystore.password": PASSWORD}
+    keystore = {"ssl.keystore.type": "PKCS12", "ssl.keystore.location": f"{sources.certificate('reader')}.p12",
+                "ssl.keystore.password": PASSWORD}
     copy_from_secured("certificate", "SSL", {"security.protocol": "SSL", **secured.trust, **keystore})
 
 with check("SCRAM over TLS"):
@@ -196,7 +197,7 @@ with check("as in Amazon MSK: tokens from IAM keys, in sessions that expire"):
     tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     tls.load_cert_chain("broker.crt", "broker.key")
     msk = imitations.Msk(secured.ports["MSK"], tls)
-    copy_from_secured("msk", "MSK", {"security.protocol": "SASL_SSL", **secured.trust, "sasl.mechanism": "AWS_MSK_IAM", "aws.region": "eu-west-1",
+    copy_from_secured("msk", "MSK", {**over_tls, "sasl.mechanism": "AWS_MSK_IAM", "aws.region": "eu-west-1",
                                      "aws.access.key.id": "AKIDEXAMPLE", "aws.secret.access.key": PASSWORD})
     true(msk.logins > 2, f"{msk.logins} logins")
 
@@ -217,9 +218,10 @@ with check("as in Redpanda: Fetch 11, unknown topic keys, and a control batch th
 with check("ACLs and quotas are copied on request, and a throttled mirror shows its progress in the command, metrics and console"):
     create_topic(secured.bootstrap, "slow")
     write(secured.bootstrap, "slow", [os.urandom(10_000) for _ in range(300)], **{"batch.size": 20_000})
-    start(config("slow", secured.bootstrap, {"mirror.acls.enable": "true", "mirror.quotas.enable": "true", "mirror.throttle": 50_000}), "slow")
+    settings = {"mirror.acls.enable": "true", "mirror.quotas.enable": "true", "mirror.throttle": 50_000}
+    start(config("slow", secured.bootstrap, settings), "slow")
     wait_until("the ACLs", lambda: "User:reader" in harness.milena("acls", "-b", BOOTSTRAP, "--list").stdout)
-    wait_until("the quota", lambda: "consumer_byte_rate" in harness.milena("configs", "-b", BOOTSTRAP, "--describe", "--user", "reader").stdout)
+    wait_until("the quota", lambda: "byte_rate" in harness.milena("configs", "-b", BOOTSTRAP, "--describe", "--user", "reader").stdout)
     left = wait_until("the time left", lambda: status_of("slow")["secondsLeft"])
     true(20 < left < 200, f"{left} seconds are left for 3 MB at 50 kB/s")
     has(harness.http(BOOTSTRAP, harness.MONITORING, "/metrics")[1], 'milena_mirror_lag_records{mirror="slow"')

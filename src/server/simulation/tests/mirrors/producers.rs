@@ -36,6 +36,8 @@ pub(super) struct Producer {
     identity: (i64, i16),
     sequences: BTreeMap<Partition, i32>,
     next_value: u64,
+    /// The partition, key and value of the last batch.
+    last: Option<(Partition, u64, u64)>,
     acknowledged: Vec<Acknowledged>,
 }
 
@@ -50,19 +52,30 @@ impl Producer {
             identity: (-1, -1),
             sequences: BTreeMap::new(),
             next_value: number * 1_000_000,
+            last: None,
             acknowledged: Vec::new(),
         };
         producer.init().await;
         producer
     }
 
-    /// An idempotent producer keeps its id. A transactional one needs a new one from its coordinator.
-    pub(super) async fn move_to(mut self, site: &Site) -> Producer {
+    /// A transactional producer needs a new id. An idempotent one keeps its own, and with `retries`
+    /// sends its last batch again.
+    pub(super) async fn move_to(mut self, site: &Site, retries: bool) -> Producer {
         self.client = RetryingClient::of_cluster(&site.simulation, &self.name, &site.hosts);
         if self.is_transactional {
             self.init().await;
+        } else if let Some((partition, key, value)) = self.last.filter(|_| retries) {
+            self.sequences.entry(partition).and_modify(|it| *it -= 1);
+            self.write(partition, key, value).await.unwrap();
         }
         self
+    }
+
+    /// Continues as an idempotent client does after the broker has lost some of its batches.
+    pub(super) fn bump_epoch(&mut self) {
+        self.identity.1 += 1;
+        self.sequences.clear();
     }
 
     async fn init(&mut self) {
@@ -142,6 +155,7 @@ impl Producer {
     }
 
     async fn write(&mut self, partition: Partition, key: u64, value: u64) -> Result<i64, i16> {
+        self.last = Some((partition, key, value));
         let (id, epoch) = self.identity;
         let sequence = self.sequences.entry(partition).or_default();
         let mut builder =
