@@ -165,7 +165,15 @@ impl Board {
     /// Sets the partitions that this broker leads, each with whether it should make progress.
     pub(crate) fn lead(&self, led: &BTreeMap<PartitionKey, bool>) {
         let now = self.clock.now();
-        let partitions = &mut self.state().partitions;
+        let State { partitions, trend, .. } = &mut *self.state();
+        let were_active = partitions.iter().filter(|(_, it)| it.is_active);
+        let are_active = led.iter().filter(|(_, is_active)| **is_active);
+        // The lag of other partitions shows no trend.
+        if let Some((_, _, lag)) = &mut trend.sample
+            && !were_active.map(|it| it.0).eq(are_active.map(|it| it.0))
+        {
+            *lag = None;
+        }
         partitions.retain(|key, _| led.contains_key(key));
         for (key, is_active) in led {
             let entry = partitions.entry(*key).or_default();

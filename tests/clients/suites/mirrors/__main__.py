@@ -187,7 +187,7 @@ with check("the check names a wrong password, a missing permission and a name th
     create_topic(secured.bootstrap, "private")
     allow("--operation", "Describe", "--topic", "private")
     options = config("denied", secured.advertised["SASL"], plain)
-    has(mirrors("--check", *options[2:], status=1), "does not grant Read", "private", "shared-plain", "size of the copy is unknown")
+    has(mirrors("--check", *options[2:], status=1), "does not grant Read", "private", "shared-certificate", "size of the copy is unknown")
     mirrors("--create", *options)
     has(mirrors("--start", "--mirror", "denied", "--topics", "private", status=1), "nothing was started")
     equal(status_of("denied")["rules"], [], "the rules")
