@@ -122,7 +122,7 @@ async fn delete(session: &Session, before: BTreeMap<TopicPartition, Offset>) -> 
                 code: code @ ErrorCode::PolicyViolation,
                 ..
             }) => {
-                let message = "the topic has milena.deletion.protection=true, or its cleanup.policy is only compact";
+                let message = "the topic is a mirror topic, has milena.deletion.protection=true, or its cleanup.policy is only compact";
                 let message = Some(message.to_owned());
                 session.failed(name, &ClientError::Refused { code, message });
             }

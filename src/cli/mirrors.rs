@@ -58,7 +58,7 @@ pub(super) struct MirrorsArguments {
     /// Continue failed partitions by discarding the records that the source does not have
     #[arg(long, group = "action", requires_all = ["mirror", "topics"])]
     recover: bool,
-    /// Wait until a group has stopped in the source, and copy its offsets for the last time
+    /// Wait until a group has stopped in the source, and its offsets are copied
     #[arg(long = "move", group = "action", requires_all = ["mirror", "group"])]
     move_groups: bool,
     /// Compare the records, group offsets and schemas; the exit status is 0 if they are equal, 1
@@ -71,7 +71,7 @@ pub(super) struct MirrorsArguments {
     /// Fail over: make topics writable now, without the records that are not copied yet
     #[arg(long, group = "action", requires_all = ["mirror", "topics"])]
     stop: bool,
-    /// Forget a mirror whose topics are all promoted or deleted
+    /// Forget a mirror whose topics are all promoted
     #[arg(long, group = "action", requires = "mirror")]
     delete: bool,
     /// Name of the mirror
@@ -304,15 +304,18 @@ impl Command<'_> {
     /// Repeating the command after its topics were promoted only prints the result again.
     async fn promote(&self, action: Action) -> Done {
         let status = self.status().await?;
-        if status.topics.is_empty() {
+        let may_release = action == Action::Stop && status.is_holding_registry;
+        if status.topics.is_empty() && !may_release {
             let (mirror, topics) = (self.mirror, shown(self.topics));
             return Err(format!("the mirror {mirror} has no topic that matches {topics}").into());
         }
-        if !wait::is_promoted(&status) {
-            if action == Action::Stop {
-                let lag = report::lag(status.totals());
-                self.confirm(&format!("The lag is {lag}. Stop copying permanently?"))?;
-            }
+        let is_promoted = wait::is_promoted(&status);
+        if action == Action::Stop && !is_promoted {
+            let lag = report::lag(status.totals());
+            self.confirm(&format!("The lag is {lag}. Stop copying permanently?"))?;
+        }
+        // A stop also keeps future topics out, and releases the registry.
+        if action == Action::Stop || !is_promoted {
             self.session.admin.mirror(self.apply(action)).await?;
         }
         let status = wait::for_promotion(self).await?;

@@ -147,6 +147,7 @@ mod tests {
             log.cleaner.dedupe.buffer.size=8388608
             milena.unflushed.bytes.max=4194304
             replica.fetch.response.max.bytes=2097152
+            milena.mirror.memory.bytes=8388608
             max.decompressed.message.bytes=8388608
             offsets.load.buffer.size=1048576
             transaction.state.log.load.buffer.size=1048576

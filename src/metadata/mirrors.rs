@@ -31,7 +31,7 @@ pub struct Mirror {
     pub rules: Vec<(String, bool)>,
     /// The topic patterns of the planned promotions in progress.
     pub promotions: Vec<String>,
-    /// The groups whose offsets are no longer copied.
+    /// The groups that consume in this cluster, whose offsets therefore never move back.
     pub moved_groups: BTreeSet<String>,
     pub registry: RegistryHold,
 }

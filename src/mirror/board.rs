@@ -165,7 +165,9 @@ impl Board {
     /// Sets the partitions that this broker leads, each with whether it should make progress.
     pub(crate) fn lead(&self, led: &BTreeMap<PartitionKey, bool>) {
         let now = self.clock.now();
-        let State { partitions, trend, .. } = &mut *self.state();
+        let State {
+            partitions, trend, ..
+        } = &mut *self.state();
         let were_active = partitions.iter().filter(|(_, it)| it.is_active);
         let are_active = led.iter().filter(|(_, is_active)| **is_active);
         // The lag of other partitions shows no trend.

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use futures_util::StreamExt as _;
 
 use crate::coordinator::topics::{NAME_TAKEN, Omissions, read_configs, replication_factor};
-use crate::coordinator::{has_had_members, list_groups};
+use crate::coordinator::{has_members, list_groups};
 use crate::node::{Node, some_of};
 use crate::settings::{Settings, TOPIC_CONFIG};
 use crate::source::{Bound, SourceView, known_bounds};
@@ -156,15 +156,23 @@ impl Checker<'_> {
     }
 
     async fn topics(&mut self, topics: &[&str], view: &SourceView) -> Result<(), MirrorError> {
-        let mut tiered = Vec::new();
+        let (mut tiered, mut large) = (Vec::new(), Vec::new());
         for (name, config) in read_configs(self.node, self.source, topics).await? {
             match config {
                 Ok(config) => {
                     self.omitted.skip_keys(&name, &config);
+                    let bytes_max = self.source.outside.response_bytes_max;
+                    large.extend((config.batch_bytes_max() > bytes_max).then(|| name.clone()));
                     tiered.extend(config.is_tiered.then_some(name));
                 }
                 Err(reason) => self.omitted.fail(&name, reason),
             }
+        }
+        if !large.is_empty() {
+            self.warn(format!(
+                "max.message.bytes of {} exceeds socket.request.max.bytes here, so a large batch would stall its partition",
+                some_of(large)
+            ));
         }
         if !tiered.is_empty() {
             self.warn(format!(
@@ -291,10 +299,12 @@ impl Checker<'_> {
         let used = some_of(
             groups
                 .keys()
-                .filter(|id| local.get(*id).is_some_and(has_had_members)),
+                .filter(|id| local.get(*id).is_some_and(has_members)),
         );
         if !used.is_empty() {
-            self.warn(format!("the offsets of the groups {used} are not copied, because they have had members here"));
+            self.warn(format!(
+                "the offsets of the groups {used} are not copied while they have members here"
+            ));
         }
     }
 

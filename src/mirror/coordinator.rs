@@ -17,7 +17,7 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 pub(crate) use self::access::ALL_ACLS;
-pub(crate) use self::groups::{has_had_members, list_groups, read_offsets};
+pub(crate) use self::groups::{has_had_members, has_members, list_groups, read_offsets};
 use crate::board::{Board, STALLED_AFTER};
 use crate::node::{Node, changed};
 use crate::schemas::SchemaCopy;
@@ -42,7 +42,7 @@ pub(crate) struct Coordinator {
     source: Rc<Source>,
     /// These locks also keep a promotion from running a step beside its loop.
     topics: Mutex<()>,
-    groups: Mutex<groups::Written>,
+    groups: Mutex<groups::Copied>,
     schemas: Mutex<SchemaCopy>,
 }
 
@@ -144,12 +144,22 @@ impl Coordinator {
         self.source.view(Some(names.collect())).await
     }
 
+    async fn registry_released(&self) {
+        let mut images = self.node.parts.images.clone();
+        while self.definition(&self.node.image()).registry == RegistryHold::Held {
+            changed(&mut images).await;
+        }
+    }
+
     async fn follow_schemas(&self) -> Notes {
         let mut copy = self.schemas.lock().await;
         match self.definition(&self.node.image()).registry {
             RegistryHold::Free => Ok(Vec::new()),
             RegistryHold::Held => {
-                let failures = copy.follow(&self.source, &self.node.admin).await?;
+                let released = Box::pin(self.registry_released());
+                let failures = copy
+                    .follow(&self.source, &self.node.admin, released)
+                    .await?;
                 let note = |it| Note::problem(format!("a schema is not copied: {it}"));
                 Ok(failures.into_iter().take(3).map(note).collect())
             }

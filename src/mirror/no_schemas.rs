@@ -12,6 +12,7 @@ impl SchemaCopy {
         &mut self,
         source: &Source,
         local: &Admin,
+        _: milena_net::LocalBoxFuture<'_, ()>,
     ) -> Result<Vec<String>, MirrorError> {
         Ok(compare(source, local).await?.1)
     }

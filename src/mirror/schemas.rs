@@ -54,15 +54,22 @@ fn escaped(failures: Vec<String>) -> Vec<String> {
 }
 
 impl SchemaCopy {
-    /// Copies what is new, and returns what the local registry has rejected.
+    /// Copies what is new, and returns what the local registry has rejected. It stops waiting for the
+    /// source once the registry is `released`.
     pub(crate) async fn follow(
         &mut self,
         source: &Source,
         local: &Admin,
+        released: milena_net::LocalBoxFuture<'_, ()>,
     ) -> Result<Vec<String>, MirrorError> {
         let registry = registry(local);
         registry.set_importing(true).await?;
-        let Some(contents) = read(source).await?.filter(|it| self.0.as_ref() != Some(it)) else {
+        let contents = tokio::select! {
+            biased;
+            () = released => None,
+            contents = read(source) => contents?,
+        };
+        let Some(contents) = contents.filter(|it| self.0.as_ref() != Some(it)) else {
             return Ok(Vec::new());
         };
         let failures = registry.follow(&contents).await?.failures;

@@ -15,7 +15,7 @@ use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
 use self::records::{Comparison, Reader};
-use crate::coordinator::{has_had_members, list_groups, read_offsets};
+use crate::coordinator::{has_had_members, has_members, list_groups, read_offsets};
 use crate::source::{Bound, Offsets, bounds};
 use crate::{MirrorError, Source, schemas};
 use milena_client::{Admin, ConfigResource, ConfigResourceType, Each, OffsetAndMetadata};
@@ -354,7 +354,8 @@ impl Verifier<'_> {
                 .map_err(MirrorError::Local)?;
             pending.retain(|group, offsets| {
                 let is_moved = self.mirror.moved_groups.contains(group)
-                    || local.get(group).is_some_and(has_had_members);
+                    || local.get(group).is_some_and(has_members);
+                let may_lead = local.get(group).is_some_and(has_had_members);
                 let wrong = offsets.iter().find_map(|(key, wanted)| {
                     let offset = |all: &Each<String, BTreeMap<_, OffsetAndMetadata>>| {
                         Some(all.get(group)?.as_ref().ok()?.get(key)?.offset)
@@ -363,7 +364,7 @@ impl Verifier<'_> {
                     let lowest = wanted.offset.min(*ends.get(key)?);
                     let highest = offset(&latest).max(starts.get(key).copied());
                     let found = offset(&own);
-                    let is_right = found >= Some(lowest) && (is_final || found <= highest);
+                    let is_right = found >= Some(lowest) && (is_final || may_lead || found <= highest);
                     let is_final = is_final || self.is_paused(key);
                     (!is_right).then_some((key, wanted.offset, found, is_final))
                 });

@@ -74,7 +74,9 @@ impl Handler<ApplyRetention> for LogActor {
         let is_idle = !std::mem::replace(&mut self.written_to, false);
         let gauges = Arc::clone(&self.gauges);
         let hanging = Arc::clone(&self.hanging);
-        let idle_ms = self.leads().then_some(self.config.hanging_transaction_ms);
+        // A copy can end in the middle of an old transaction.
+        let idle_ms =
+            (self.leads() && !self.is_mirroring).then_some(self.config.hanging_transaction_ms);
         let maintain = move |log: &mut Log| {
             if let Some(now) = now {
                 gauges.set_hanging_transaction(hanging.check(log, idle_ms, now));

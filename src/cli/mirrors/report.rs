@@ -238,6 +238,9 @@ pub(super) fn promotion(mirror: &MirrorStatus) -> String {
             contacts.push(it.source_end.map(|(_, time)| time));
         }
     }
+    if mirror.topics.is_empty() {
+        return "The mirror has no such topic, and will copy none.".to_owned();
+    }
     if contacts.is_empty() {
         lines.push("They contain all records of the source.".to_owned());
     } else if let Some(time) = contacts.into_iter().flatten().min() {

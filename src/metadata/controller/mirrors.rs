@@ -59,7 +59,7 @@ pub enum MirrorChange {
         topics: String,
         ends: Vec<(TopicId, i32, Offset)>,
     },
-    /// Stops copying the offsets of these groups.
+    /// Adds to the [moved groups](Mirror::moved_groups).
     MoveGroups(Vec<String>),
     /// The schema registry has left the mode IMPORT.
     FreeRegistry,
@@ -83,6 +83,12 @@ fn invalid<T>(message: String) -> Result<T, Refusal> {
 }
 
 impl Mirror {
+    fn release_registry(&mut self) {
+        if self.registry == RegistryHold::Held {
+            self.registry = RegistryHold::Releasing;
+        }
+    }
+
     fn add_rule(&mut self, pattern: &str, includes: bool) {
         self.rules.retain(|(other, _)| other != pattern);
         self.rules.push((pattern.to_owned(), includes));
@@ -121,11 +127,13 @@ impl Planner<'_, '_> {
             }
             MirrorChange::Configure(properties) => {
                 mirror.properties = properties;
-                if self.unpromoted(name).next().is_some() {
+                if mirror.properties.get(REGISTRY_URL).is_none() {
+                    mirror.release_registry();
+                } else if self.unpromoted(name).next().is_some() {
                     self.hold_registry(name, &mut mirror)?;
                 }
             }
-            MirrorChange::Delete => return self.delete_mirror(name).map(|()| results),
+            MirrorChange::Delete => return self.delete_mirror(name, &mirror).map(|()| results),
             MirrorChange::Apply { topics, action } => {
                 results = self.apply_action((name, &mut mirror), &topics, action, now)?;
             }
@@ -193,11 +201,16 @@ impl Planner<'_, '_> {
         Ok(())
     }
 
-    fn delete_mirror(&mut self, name: &str) -> Result<(), Refusal> {
+    fn delete_mirror(&mut self, name: &str, mirror: &Mirror) -> Result<(), Refusal> {
         if let Some(topic) = self.unpromoted(name).next() {
             return invalid(format!(
-                "The mirror {name} still has the topic {}. Promote, stop or delete its topics first.",
+                "The mirror {name} still has the topic {}. End the copying with --promote or --stop first.",
                 topic.name
+            ));
+        }
+        if mirror.registry != RegistryHold::Free {
+            return invalid(format!(
+                "The mirror {name} keeps the schema registry in the mode IMPORT. Release it with --stop --topics '.*' first."
             ));
         }
         let topics = self.image().mirror_topics(name);
@@ -352,8 +365,8 @@ impl Planner<'_, '_> {
     fn end_promotions(&self, name: &str, mirror: &mut Mirror) {
         let promotions = &mut mirror.promotions;
         promotions.retain(|topics| !self.promoting(name, topics).is_empty());
-        if mirror.registry == RegistryHold::Held && self.unpromoted(name).next().is_none() {
-            mirror.registry = RegistryHold::Releasing;
+        if self.unpromoted(name).next().is_none() {
+            mirror.release_registry();
         }
     }
 

@@ -3,9 +3,8 @@
 //! An offset is clamped to the local log, because a consumer would otherwise reset it. It has no
 //! leader epoch, because the local log may lack the source's latest one.
 //!
-//! Invariants: a group that has had a local member is never written again. An offset moves back
-//! only if this coordinator has written it, so the progress of a local consumer without a membership
-//! is never undone.
+//! Invariants: only the coordinating broker commits. A group has *moved* once it has committed here,
+//! or the operator says so, and its offsets never move back from then on.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,33 +12,36 @@ use super::{Coordinator, Notes, copying};
 use crate::MirrorError;
 use crate::node::some_of;
 use crate::source::{Bound, Offsets, known_bounds};
+use crate::status::Note;
 use milena_client::{Admin, ClientError, Each, GroupFilter, GroupListing, OffsetAndMetadata};
 use milena_metadata::controller::MirrorChange;
 use milena_wire::CollectTree as _;
 use milena_wire::model::{Offset, TopicPartition, shown};
 
 const GROUPS_PER_STEP_MAX: usize = 256;
+const NOTES_MAX: usize = 5;
 
 type Commits = BTreeMap<TopicPartition, OffsetAndMetadata>;
 
-/// The offsets that this coordinator has last written, by group.
-pub(super) type Written = BTreeMap<String, Offsets>;
+/// The offsets of the source that this coordinator has last taken over, by group.
+pub(super) type Copied = BTreeMap<String, Offsets>;
 
-/// The state of one group after a copy.
-pub(super) struct Copied {
-    pub(super) group: GroupListing,
-    /// Its offsets in the source.
-    pub(super) offsets: Offsets,
-    /// Why its local offsets are not those.
-    pub(super) incomplete: Option<Incomplete>,
+/// One group in both clusters.
+pub(super) struct Group {
+    pub(super) listing: GroupListing,
+    local: Option<GroupListing>,
+    is_moved: bool,
+    pub(super) partitions: BTreeMap<TopicPartition, Position>,
+    /// Why its offsets could not be read or written.
+    pub(super) error: Option<ClientError>,
 }
 
-#[derive(Debug, thiserror::Error)]
-pub(super) enum Incomplete {
-    #[error("the records up to its offset in {0} are not copied yet")]
-    Behind(TopicPartition),
-    #[error("{}", shown(.0).up_to(200))]
-    Failed(ClientError),
+/// The offsets of a group in one partition.
+pub(super) struct Position {
+    pub(super) source: OffsetAndMetadata,
+    /// The source's offset within the local log, unless that has no leader.
+    wanted: Option<Offset>,
+    local: Option<OffsetAndMetadata>,
 }
 
 /// Returns the groups of all brokers. It fails if one of them does not respond.
@@ -62,7 +64,7 @@ fn is_share_group(group: &GroupListing) -> bool {
 }
 
 /// Whether the group has members now. Brokers before Kafka 2.6 do not report that.
-pub(super) fn has_members(group: &GroupListing) -> bool {
+pub(crate) fn has_members(group: &GroupListing) -> bool {
     !["", "Empty", "Dead"].contains(&&*group.state)
 }
 
@@ -100,74 +102,142 @@ pub(crate) async fn read_offsets(
     Ok(offsets)
 }
 
-/// Returns the offset to commit, if any. `written` is the last one that this coordinator wrote.
-fn next_offset(wanted: Offset, local: Option<Offset>, written: Option<Offset>) -> Option<Offset> {
-    let may_write = local.is_none_or(|local| local < wanted || Some(local) == written);
-    (may_write && local != Some(wanted)).then_some(wanted)
+impl Position {
+    fn local(&self) -> Option<Offset> {
+        self.local.as_ref().map(|it| it.offset)
+    }
+
+    /// Whether a consumer of this cluster has committed the local offset.
+    fn is_committed_here(&self, copied: Option<Offset>, has_had_members: bool) -> bool {
+        match (self.local(), copied) {
+            (None, _) => false,
+            (Some(local), Some(copied)) => local != copied,
+            (Some(local), None) => has_had_members && self.wanted.is_some_and(|it| it < local),
+        }
+    }
+
+    /// Whether a consumer that starts here would skip or repeat records.
+    fn differs(&self, is_moved: bool) -> bool {
+        self.wanted.is_none()
+            || self.local() < self.wanted
+            || !is_moved && self.local() != self.wanted
+    }
+
+    /// Returns the offset to commit. A moved group follows only a source that has advanced again,
+    /// so that a reset in this cluster stays.
+    fn next(&self, copied: Option<Offset>, is_moved: bool) -> Option<Offset> {
+        let wanted = self.wanted?;
+        let is_due = match &self.local {
+            None => true,
+            Some(local) if is_moved => {
+                local.offset < wanted && copied.is_some_and(|it| it != wanted)
+            }
+            Some(local) => local.offset != wanted || local.metadata != self.source.metadata,
+        };
+        is_due.then_some(wanted)
+    }
+}
+
+impl Group {
+    pub(super) fn id(&self) -> &str {
+        &self.listing.group_id
+    }
+
+    fn is_active_here(&self) -> bool {
+        self.local.as_ref().is_some_and(has_members)
+    }
+
+    /// Describes the first of the selected partitions in which the group's offset is not copied.
+    pub(super) fn difference(
+        &self,
+        is_selected: impl Fn(&TopicPartition) -> bool,
+    ) -> Option<String> {
+        if let Some(error) = &self.error {
+            return Some(shown(error).up_to(200).to_string());
+        }
+        let mut partitions = self.partitions.iter();
+        let (key, position) =
+            partitions.find(|(key, it)| is_selected(key) && it.differs(self.is_moved))?;
+        let local = position
+            .local()
+            .map_or("none".to_owned(), |it| it.to_string());
+        let advice = if position.wanted.is_none() {
+            "; the partition has no leader here"
+        } else if self.is_active_here() {
+            "; stop its consumers here until the offset is copied"
+        } else if self.is_moved {
+            "; it has moved, so set it with `milena groups --reset-offsets`, or add the group to mirror.groups.exclude"
+        } else {
+            ""
+        };
+        let source = position.source.offset;
+        Some(format!(
+            "its offset in {key} is {source} in the source, and {local} here{advice}"
+        ))
+    }
 }
 
 impl Coordinator {
     pub(super) async fn follow_groups(&self) -> Notes {
-        let mut failed: BTreeMap<String, Vec<String>> = BTreeMap::new();
-        for copied in self.copy_groups(None, false).await? {
-            if let Some(reason @ Incomplete::Failed(_)) = copied.incomplete {
-                failed
-                    .entry(reason.to_string())
-                    .or_default()
-                    .push(copied.group.group_id);
-            }
+        let groups = self.copy_groups(false).await?;
+        let failed = || groups.iter().filter(|it| it.error.is_some());
+        if let Some(reason) = failed().find_map(|it| it.difference(|_| true)) {
+            let names = some_of(failed().map(Group::id));
+            return Err(MirrorError::Incomplete(format!(
+                "the groups {names} failed: {reason}"
+            )));
         }
-        let note =
-            |(reason, groups)| format!("the groups {} failed: {reason}", some_of::<String>(groups));
-        match failed.into_iter().next().map(note) {
-            Some(text) => Err(MirrorError::Incomplete(text)),
-            None => Ok(Vec::new()),
-        }
+        let notes = groups.iter().filter_map(|group| {
+            let has_leader = |key: &_| {
+                group
+                    .partitions
+                    .get(key)
+                    .is_some_and(|it| it.wanted.is_some())
+            };
+            let reason = group.difference(has_leader)?;
+            Some(Note::remark(format!(
+                "the group {} is behind its source: {reason}",
+                shown(group.id())
+            )))
+        });
+        Ok(notes.take(NOTES_MAX).collect())
     }
 
-    /// Copies a group's offsets for the last time. Returns what that must wait for.
-    pub(crate) async fn move_group(&self, group: &str) -> Result<Option<String>, MirrorError> {
-        let is_moved = || {
-            self.definition(&self.node.image())
-                .moved_groups
-                .contains(group)
+    /// Marks a stopped group as moved once its offsets are copied. Returns what that must wait for.
+    ///
+    /// It runs on any broker, so it commits nothing.
+    pub(crate) async fn move_group(&self, id: &str) -> Result<Option<String>, MirrorError> {
+        let image = self.node.image();
+        let topics = image.mirror_topics(&self.mirror);
+        let partitions = topics.flat_map(|(topic, _)| copying(topic)).collect_tree();
+        let Some(group) = self.read_groups(&partitions, Some(id), true).await?.pop() else {
+            return Err(MirrorError::Invalid(format!(
+                "the source has no group {} with offsets in the topics that this mirror copies",
+                shown(id)
+            )));
         };
-        if is_moved() {
-            return Ok(None);
-        }
-        let Some(copied) = self.copy_groups(Some(group), true).await?.pop() else {
-            return Err(MirrorError::Invalid(if is_moved() {
-                format!(
-                    "the group {} has had members here already, so its offsets are no longer copied",
-                    shown(group)
-                )
-            } else {
-                format!(
-                    "the source has no group {} with offsets in the topics that this mirror copies",
-                    shown(group)
-                )
-            }));
-        };
-        if has_members(&copied.group) {
+        if has_members(&group.listing) {
             return Ok(Some(
                 "it still has members in the source; stop its consumers".to_owned(),
             ));
         }
-        if let Some(reason) = copied.incomplete {
-            return Ok(Some(reason.to_string()));
+        let mut positions = group.partitions.iter();
+        if let Some((key, _)) = positions.find(|(_, it)| it.wanted < Some(it.source.offset)) {
+            return Ok(Some(format!(
+                "the records up to its offset in {key} are not copied yet"
+            )));
         }
-        let change = MirrorChange::MoveGroups(vec![group.to_owned()]);
+        if let Some(reason) = group.difference(|_| true) {
+            return Ok(Some(reason));
+        }
+        let change = MirrorChange::MoveGroups(vec![id.to_owned()]);
         self.node.change(&self.mirror, change).await.map(|_| None)
     }
 
-    /// Copies the offsets of one group or of all, and returns those that have some. A final copy
+    /// Copies the offsets in the followed topics, and returns the groups that have some. A final copy
     /// fails for a group whose transaction is open.
-    pub(super) async fn copy_groups(
-        &self,
-        only: Option<&str>,
-        is_final: bool,
-    ) -> Result<Vec<Copied>, MirrorError> {
-        let mut written = self.groups.lock().await;
+    pub(super) async fn copy_groups(&self, is_final: bool) -> Result<Vec<Group>, MirrorError> {
+        let mut copied = self.groups.lock().await;
         let image = self.node.image();
         if self.followed(&image).next().is_none() {
             return Ok(Vec::new());
@@ -176,167 +246,181 @@ impl Coordinator {
         let same = self
             .followed(&image)
             .filter(|(it, origin)| view.topic(&it.name, origin.source_id).is_some());
-        let partitions: BTreeSet<_> = same.flat_map(|(topic, _)| copying(topic)).collect_tree();
-        let listed = list_groups(&self.source.admin)
-            .await
-            .map_err(MirrorError::Source)?;
-        let local = list_groups(&self.node.admin)
-            .await
-            .map_err(MirrorError::Local)?;
-        let moved = &self.definition(&image).moved_groups;
-        let wanted = listed.values().filter(|it| {
-            let id = &it.group_id;
-            only.is_none_or(|only| only == id)
-                && self.source.settings.includes_group(id)
-                && !moved.contains(id)
-        });
-        let (joined, wanted): (Vec<_>, Vec<_>) =
-            wanted.partition(|it| local.get(&it.group_id).is_some_and(has_had_members));
-        if !joined.is_empty() {
-            let ids = joined.iter().map(|it| it.group_id.clone());
+        let partitions = same.flat_map(|(topic, _)| copying(topic)).collect_tree();
+        let mut groups = self.read_groups(&partitions, None, is_final).await?;
+        copied.retain(|id, _| groups.binary_search_by(|it| it.id().cmp(id)).is_ok());
+        let mut moved = Vec::new();
+        for group in &mut groups {
+            let copied = copied.entry(group.id().to_owned()).or_default();
+            let has_had_members = group.local.as_ref().is_some_and(has_had_members);
+            let mut positions = group.partitions.iter();
+            if !group.is_moved
+                && positions.any(|(key, it)| {
+                    it.is_committed_here(copied.get(key).copied(), has_had_members)
+                })
+            {
+                group.is_moved = true;
+                moved.push(group.id().to_owned());
+            }
+        }
+        if !moved.is_empty() {
             self.node
-                .change(&self.mirror, MirrorChange::MoveGroups(ids.collect()))
+                .change(&self.mirror, MirrorChange::MoveGroups(moved))
                 .await?;
         }
-        written.retain(|group, _| listed.contains_key(group));
-        let mut copied = Vec::new();
-        for groups in wanted.chunks(GROUPS_PER_STEP_MAX) {
-            let read = read_offsets(&self.source.admin, groups, is_final).await;
-            let mut offsets = read.map_err(MirrorError::Source)?;
-            offsets.retain(|_, found| {
-                found
-                    .iter_mut()
-                    .for_each(|it| it.retain(|key, _| partitions.contains(key)));
-                !found.as_ref().is_ok_and(BTreeMap::is_empty)
-            });
-            let groups: Vec<_> = groups
-                .iter()
-                .copied()
-                .filter(|it| offsets.contains_key(&it.group_id))
-                .collect();
-            let existing: Vec<_> = groups
-                .iter()
-                .copied()
-                .filter(|it| local.contains_key(&it.group_id))
-                .collect();
-            let own = read_offsets(&self.node.admin, &existing, false).await;
-            let own = own.map_err(MirrorError::Local)?;
-            copied.extend(self.commit_all(&groups, offsets, own, &mut written).await);
+        for group in &mut groups {
+            let copied = copied.entry(group.id().to_owned()).or_default();
+            if let Err(error) = self.commit(group, copied).await {
+                // The commit may have happened.
+                copied.clear();
+                group.error = Some(error);
+            }
         }
-        Ok(copied)
+        Ok(groups)
     }
 
-    async fn commit_all(
+    /// Returns one group or all that have offsets in these partitions, ordered by their ids.
+    async fn read_groups(
         &self,
-        groups: &[&GroupListing],
-        mut offsets: Each<String, Commits>,
-        mut own: Each<String, Commits>,
-        written: &mut Written,
-    ) -> Vec<Copied> {
-        let admin = &self.node.admin;
-        let used: BTreeSet<_> = offsets
+        partitions: &BTreeSet<TopicPartition>,
+        only: Option<&str>,
+        is_final: bool,
+    ) -> Result<Vec<Group>, MirrorError> {
+        let (remote, admin) = (&self.source.admin, &self.node.admin);
+        let mut listed = list_groups(remote).await.map_err(MirrorError::Source)?;
+        listed.retain(|id, _| {
+            only.is_none_or(|it| it == id) && self.source.settings.includes_group(id)
+        });
+        let local = list_groups(admin).await.map_err(MirrorError::Local)?;
+        let definition = self.definition(&self.node.image());
+        let mut groups = Vec::new();
+        for chunk in listed
             .values()
-            .flatten()
-            .flat_map(BTreeMap::keys)
-            .cloned()
-            .collect_tree();
-        let used: Vec<_> = used.into_iter().collect();
-        // A partition without bounds has no leader here, which the groups report as not copied yet.
-        let (starts, _) = known_bounds(admin, &used, Bound::Start).await;
-        let (ends, _) = known_bounds(admin, &used, Bound::End).await;
-        let mut copied = Vec::new();
-        for group in groups {
-            let id = &group.group_id;
-            let source = offsets.remove(id).unwrap_or(Ok(Commits::new()));
-            let own = own.remove(id).unwrap_or(Ok(Commits::new()));
-            let offsets = source
-                .iter()
-                .flatten()
-                .map(|(key, it)| (key.clone(), it.offset))
-                .collect_tree();
-            let written = written.entry(id.clone()).or_default();
-            let committed = async {
-                self.commit(group, (source?, own?), (&starts, &ends), written)
-                    .await
-            };
-            copied.push(Copied {
-                group: (*group).clone(),
-                offsets,
-                incomplete: committed
-                    .await
-                    .unwrap_or_else(|error| Some(Incomplete::Failed(error))),
+            .collect::<Vec<_>>()
+            .chunks(GROUPS_PER_STEP_MAX)
+        {
+            let mut offsets = read_offsets(remote, chunk, is_final)
+                .await
+                .map_err(MirrorError::Source)?;
+            for found in offsets.values_mut().flatten() {
+                found.retain(|key, _| partitions.contains(key));
+            }
+            offsets.retain(|_, found| !found.as_ref().is_ok_and(BTreeMap::is_empty));
+            let used = offsets.values().flatten().flat_map(BTreeMap::keys).cloned();
+            let used = Vec::from_iter(used.collect::<BTreeSet<_>>());
+            let (starts, _) = known_bounds(admin, &used, Bound::Start).await;
+            let (ends, _) = known_bounds(admin, &used, Bound::End).await;
+            let mut existing = chunk.to_vec();
+            existing.retain(|it| {
+                offsets.contains_key(&it.group_id) && local.contains_key(&it.group_id)
             });
+            let mut own = read_offsets(admin, &existing, false)
+                .await
+                .map_err(MirrorError::Local)?;
+            groups.extend(chunk.iter().filter_map(|listing| {
+                let id = &listing.group_id;
+                let partitions = offsets.remove(id)?.and_then(|source| {
+                    let own = own.remove(id).unwrap_or(Ok(Commits::new()))?;
+                    Ok(positions(source, own, (&starts, &ends)))
+                });
+                Some(Group {
+                    listing: (*listing).clone(),
+                    local: local.get(id).cloned(),
+                    is_moved: definition.moved_groups.contains(id),
+                    error: partitions.as_ref().err().cloned(),
+                    partitions: partitions.unwrap_or_default(),
+                })
+            }));
         }
-        copied
+        Ok(groups)
     }
 
-    async fn commit(
-        &self,
-        group: &GroupListing,
-        (source, own): (Commits, Commits),
-        (starts, ends): (&Offsets, &Offsets),
-        written: &mut Offsets,
-    ) -> Result<Option<Incomplete>, ClientError> {
-        let mut behind = None;
-        let mut commits = Commits::new();
-        for (key, commit) in source {
-            let bounds = starts.get(&key).zip(ends.get(&key));
-            if bounds.is_none_or(|(_, end)| *end < commit.offset) {
-                behind = Some(Incomplete::Behind(key.clone()));
-            }
-            let Some((start, end)) = bounds else {
-                continue;
-            };
-            let wanted = commit.offset.min(*end).max(*start);
-            let local = own.get(&key);
-            let has_new_metadata =
-                local.is_some_and(|it| it.offset == wanted && it.metadata != commit.metadata);
-            let next = next_offset(
-                wanted,
-                local.map(|it| it.offset),
-                written.get(&key).copied(),
-            );
-            if next.is_some() || has_new_metadata || local.is_some_and(|it| it.offset == wanted) {
-                written.insert(key.clone(), wanted);
-            }
-            if next.is_some() || has_new_metadata {
-                commits.insert(key, OffsetAndMetadata::new(wanted, commit.metadata));
-            }
-        }
+    async fn commit(&self, group: &mut Group, copied: &mut Offsets) -> Result<(), ClientError> {
+        let (is_active, is_moved) = (group.is_active_here(), group.is_moved);
+        let due = group
+            .partitions
+            .iter()
+            .filter(|_| !is_active)
+            .filter_map(|(key, it)| {
+                let offset = it.next(copied.get(key).copied(), is_moved)?;
+                Some((
+                    key.clone(),
+                    OffsetAndMetadata::new(offset, it.source.metadata.clone()),
+                ))
+            });
+        let mut commits: Commits = due.collect_tree();
         let admin = &self.node.admin;
         let results = if commits.is_empty() {
             Each::new()
-        } else if is_share_group(group) {
-            let starts = commits.into_iter().map(|(key, it)| (key, it.offset));
+        } else if is_share_group(&group.listing) {
+            let starts = commits.iter().map(|(key, it)| (key.clone(), it.offset));
             admin
-                .alter_share_group_offsets(&group.group_id, starts.collect_tree())
+                .alter_share_group_offsets(group.id(), starts.collect_tree())
                 .await?
         } else {
             admin
-                .alter_consumer_group_offsets(&group.group_id, commits)
+                .alter_consumer_group_offsets(group.id(), commits.clone())
                 .await?
         };
-        results
-            .into_values()
-            .collect::<Result<(), _>>()
-            .map(|()| behind)
+        results.into_values().collect::<Result<(), _>>()?;
+        for (key, position) in &mut group.partitions {
+            position.local = commits.remove(key).or(position.local.take());
+            if !position.differs(is_moved) || is_moved && !copied.contains_key(key) {
+                copied.extend(position.wanted.map(|it| (key.clone(), it)));
+            }
+        }
+        Ok(())
     }
+}
+
+fn positions(
+    source: Commits,
+    mut own: Commits,
+    (starts, ends): (&Offsets, &Offsets),
+) -> BTreeMap<TopicPartition, Position> {
+    let positions = source.into_iter().map(|(key, source)| {
+        let bounds = starts.get(&key).zip(ends.get(&key));
+        let position = Position {
+            wanted: bounds.map(|(start, end)| source.offset.min(*end).max(*start)),
+            local: own.remove(&key),
+            source,
+        };
+        (key, position)
+    });
+    positions.collect_tree()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn position(source: i64, local: Option<i64>) -> Position {
+        Position {
+            source: Offset(source).into(),
+            wanted: Some(Offset(source)),
+            local: local.map(|it| Offset(it).into()),
+        }
+    }
+
     #[test]
-    fn an_offset_moves_back_only_if_the_mirror_wrote_it() {
-        let next = |wanted, local: Option<i64>, written: Option<i64>| {
-            next_offset(Offset(wanted), local.map(Offset), written.map(Offset)).map(|it| it.0)
-        };
-        assert_eq!(next(5, None, None), Some(5));
-        assert_eq!(next(5, Some(3), None), Some(5));
-        assert_eq!(next(5, Some(5), Some(5)), None);
-        assert_eq!(next(5, Some(9), Some(9)), Some(5));
-        assert_eq!(next(5, Some(9), Some(5)), None);
-        assert_eq!(next(5, Some(9), None), None);
+    fn a_group_follows_its_source_in_both_directions_until_it_has_moved() {
+        for (source, copied) in [(10, None), (10, Some(Offset(90))), (95, None)] {
+            let position = position(source, Some(90));
+            assert!(!position.is_committed_here(copied, false));
+            assert_eq!(position.next(copied, false), Some(Offset(source)));
+        }
+        assert!(position(90, Some(91)).is_committed_here(Some(Offset(90)), false));
+        assert!(position(90, Some(91)).is_committed_here(None, true));
+        assert!(!position(90, None).is_committed_here(None, true));
+    }
+
+    #[test]
+    fn a_moved_group_follows_only_a_source_that_advances_beyond_it() {
+        let next = |source, local| position(source, local).next(Some(Offset(50)), true);
+        assert_eq!(next(200, Some(91)), Some(Offset(200)));
+        assert_eq!(next(50, None), Some(Offset(50)));
+        assert_eq!(next(60, Some(91)), None);
+        assert_eq!(next(50, Some(10)), None);
+        assert!(position(50, Some(10)).differs(true));
     }
 }

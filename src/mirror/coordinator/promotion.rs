@@ -17,7 +17,7 @@ use crate::node::{changed, some_of};
 use crate::source::{Bound, Offsets, bounds};
 use crate::status::Note;
 use milena_metadata::controller::MirrorChange;
-use milena_metadata::mirrors::pattern;
+use milena_metadata::mirrors::{MirrorTopic, pattern};
 use milena_metadata::{Image, TopicImage};
 use milena_wire::model::mirror::{PartitionState, TopicMode};
 use milena_wire::model::{TopicPartition, shown};
@@ -38,7 +38,7 @@ enum Waiting {
     Records(String),
     #[error("a transaction is open in {0}; it ends with its producer's transaction.timeout.ms")]
     Transactions(String),
-    #[error("{0} cannot follow the source")]
+    #[error("{0} cannot follow the source; --describe says why")]
     Topics(String),
     #[error("the group {0} still consumes in the source, and has not reached the end")]
     Consumers(String),
@@ -110,7 +110,11 @@ impl Coordinator {
         if let Some((topic, _)) = covered.iter().find(|(topic, _)| is_stuck(topic)) {
             return Err(Waiting::Topics(topic.name.to_string()));
         }
-        let ends = self.drained_ends(&partitions, quiet).await?;
+        let ends = self.drained_ends(&partitions, quiet).await;
+        if matches!(ends, Err(Waiting::Failed(_))) {
+            self.check_topics(&image, &covered).await?;
+        }
+        let ends = ends?;
         let omitted = self.follow_topics().await?;
         if let Some(topic) = omitted
             .failed
@@ -121,13 +125,7 @@ impl Coordinator {
             return Err(Waiting::Topics(shown(topic).to_string()));
         }
         self.copy_for_promotion(&ends).await?;
-        let view = self.view_of_followed(&image).await?;
-        if let Some((topic, _)) = covered.iter().find(|(topic, origin)| {
-            let found = view.topic(&topic.name, origin.source_id);
-            found.is_none_or(|it| it.leaders.len() != topic.partitions.len())
-        }) {
-            return Err(Waiting::Topics(topic.name.to_string()));
-        }
+        self.check_topics(&image, &covered).await?;
         let last = bounds(&self.source.admin, &partitions, Bound::End).await;
         if let Some(names) = differing(&ends, &last.map_err(MirrorError::Source)?, |it| it == 0) {
             return Err(Waiting::Producers(names));
@@ -146,6 +144,22 @@ impl Coordinator {
             shown(topics)
         );
         Ok(())
+    }
+
+    /// Requires that the source still has these topics, and no further partitions.
+    async fn check_topics(
+        &self,
+        image: &Image,
+        topics: &[(&Arc<TopicImage>, &MirrorTopic)],
+    ) -> Result<(), Waiting> {
+        let view = self.view_of_followed(image).await?;
+        let changed = topics.iter().find(|(topic, origin)| {
+            let found = view.topic(&topic.name, origin.source_id);
+            found.is_none_or(|it| it.leaders.len() != topic.partitions.len())
+        });
+        changed.map_or(Ok(()), |(topic, _)| {
+            Err(Waiting::Topics(topic.name.to_string()))
+        })
     }
 
     /// Returns the source's end offsets once they are final and committed here.
@@ -181,17 +195,16 @@ impl Coordinator {
 
     /// Copies the offsets, the schemas, the ACLs and the quotas once more.
     async fn copy_for_promotion(&self, ends: &Offsets) -> Result<(), Waiting> {
-        for copied in self.copy_groups(None, true).await? {
-            let name = || shown(&copied.group.group_id).to_string();
-            let mut offsets = copied
-                .offsets
-                .iter()
-                .filter_map(|(key, it)| Some((it, ends.get(key)?)));
-            if let Some(reason @ super::groups::Incomplete::Failed(_)) = &copied.incomplete {
-                return Err(Waiting::Offsets(name(), reason.to_string()));
+        for group in self.copy_groups(true).await? {
+            let name = || shown(group.id()).to_string();
+            if let Some(reason) = group.difference(|key| ends.contains_key(key)) {
+                return Err(Waiting::Offsets(name(), reason));
             }
+            let positions = group.partitions.iter();
+            let mut lags =
+                positions.filter_map(|(key, it)| Some(*ends.get(key)? - it.source.offset));
             // The last offset can be that of a marker, which a consumer need not commit.
-            if has_members(&copied.group) && offsets.any(|(offset, end)| *end - *offset > 1) {
+            if has_members(&group.listing) && lags.any(|lag| lag > 1) {
                 return Err(Waiting::Consumers(name()));
             }
         }

@@ -102,6 +102,11 @@ impl CopiedConfig {
         config
     }
 
+    pub(crate) fn batch_bytes_max(&self) -> usize {
+        let value = self.values.get("max.message.bytes");
+        value.and_then(|(value, _)| value.parse().ok()).unwrap_or(0)
+    }
+
     /// Returns the values that a topic must set to have this configuration.
     pub(crate) fn changes(&self, node: &Node, image: &Image, topic: &str) -> ConfigValues {
         let tables = &node.parts.tables;

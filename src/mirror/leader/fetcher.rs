@@ -336,7 +336,18 @@ impl Session {
                     log_start: view.log_start_offset,
                     ..position
                 };
-                found.decide(whole, target.may_skip)
+                let state = found.decide(whole, target.may_skip);
+                if matches!(state, Some(PartitionState::Realigning(_)))
+                    && whole.log_end > Offset::ZERO
+                {
+                    log::warn!(
+                        "{}-{} continues at offset {source_start}, because the source has deleted the records from {} on",
+                        target.topic,
+                        task.key.1,
+                        whole.log_end
+                    );
+                }
+                state
             }
             _ => {
                 if self
@@ -399,11 +410,11 @@ impl Upstream for SourceFetcher {
     fn receive(&mut self, response: Result<Self::Response, FollowError>) -> DecodedFetch {
         let session = &self.session;
         let error = response.as_ref().err().map(|error| {
-            format!(
-                "the source's broker {} failed: {}",
-                self.address,
-                shown(error).up_to(500)
-            )
+            let mut reason = shown(error).up_to(500).to_string();
+            if reason.contains("response size") {
+                reason.push_str("; a batch must fit into socket.request.max.bytes of this broker");
+            }
+            format!("the source's broker {} failed: {reason}", self.address)
         });
         let (decoded, pause) = response.unwrap_or((DecodedFetch::FAILED, Duration::ZERO));
         self.pause = pause;

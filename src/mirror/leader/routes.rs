@@ -32,8 +32,9 @@ use milena_wire::model::{ErrorCode, TopicId};
 const REFRESH_MIN: Duration = Duration::from_millis(250);
 const REFRESH_MAX: Duration = Duration::from_secs(30);
 
-/// The address of a source's broker, and the index of a data thread.
-type FetcherId = ((String, u16), usize);
+/// The address of a source's broker, the index of a data thread, and whether a batch can exceed the
+/// limit of a response. Such a batch stops all partitions of its fetcher.
+type FetcherId = ((String, u16), usize, bool);
 
 struct RunningFetcher {
     actor: Addr<FetcherActor<SourceFetcher>>,
@@ -135,15 +136,19 @@ impl<'a> Routes<'a> {
             it.mirror.state == PartitionState::Copying && it.origin.mode != TopicMode::Paused
         };
         let mut topics = BTreeSet::new();
-        let mut retentions = BTreeMap::new();
+        let mut settings = BTreeMap::new();
+        let parts = &self.leader.node.parts;
         let mut routes = BTreeMap::new();
         let mut obstacles = Vec::new();
         for led in self.leader.partitions(image).filter(is_copying) {
             topics.insert(Arc::clone(&led.topic.name));
-            let retention = retentions.entry(led.key.0);
-            let retention =
-                *retention.or_insert_with(|| self.delete_retention(image, &led.topic.name));
-            match self.route(&led, view, retention) {
+            let resolve =
+                || TopicSettings::resolve(image, &parts.tables, parts.broker, &led.topic.name);
+            match self.route(
+                &led,
+                view,
+                settings.entry(led.key.0).or_insert_with(resolve),
+            ) {
                 Ok(route) => drop(routes.insert(led.key, route)),
                 Err(obstacle) => obstacles.push((led.key, led.epoch, obstacle)),
             }
@@ -164,9 +169,7 @@ impl<'a> Routes<'a> {
         topics
     }
 
-    fn delete_retention(&self, image: &Image, topic: &str) -> Option<Duration> {
-        let parts = &self.leader.node.parts;
-        let settings = TopicSettings::resolve(image, &parts.tables, parts.broker, topic);
+    fn delete_retention(&self, settings: &TopicSettings) -> Option<Duration> {
         let ms = u64::try_from(settings.delete_retention_ms).unwrap_or(0);
         (settings.compacts && self.source.settings.checks_tombstones)
             .then(|| Duration::from_millis(ms))
@@ -176,7 +179,7 @@ impl<'a> Routes<'a> {
         &self,
         led: &Led<'_>,
         view: &SourceView,
-        delete_retention: Option<Duration>,
+        settings: &TopicSettings,
     ) -> Result<(FetcherId, Target), Obstacle> {
         let expected = led.origin.source_id;
         let topic = view.topics.get(&*led.topic.name).ok_or(Obstacle::Unknown)?;
@@ -213,14 +216,14 @@ impl<'a> Routes<'a> {
             },
             source_epoch,
             local_epoch: led.epoch,
-            delete_retention,
+            delete_retention: self.delete_retention(settings),
             started: led.mirror.started,
             may_skip: self.source.settings.skips_deleted.matches(&led.topic.name),
         };
-        Ok((
-            (address.clone(), HostIndex::owner(&led.key, threads)),
-            target,
-        ))
+        let batch_bytes_max = usize::try_from(settings.max_message_bytes).unwrap_or(0);
+        let may_exceed = batch_bytes_max > self.source.outside.response_bytes_max / 2;
+        let thread = HostIndex::owner(&led.key, threads);
+        Ok(((address.clone(), thread, may_exceed), target))
     }
 
     /// Sends the fetchers the differences to these routes.
@@ -269,7 +272,11 @@ impl Drop for Routes<'_> {
     }
 }
 
-fn start(leader: &Leader, shared: &Arc<Shared>, (address, thread): &FetcherId) -> RunningFetcher {
+fn start(
+    leader: &Leader,
+    shared: &Arc<Shared>,
+    (address, thread, _): &FetcherId,
+) -> RunningFetcher {
     let parts = &leader.node.parts;
     let connection = leader.board.add_connection();
     let name = format!("a fetcher of the mirror {}", leader.mirror);

@@ -82,7 +82,7 @@ pub enum Operation {
         topics: String,
         action: Action,
     },
-    /// Copies a stopped group's offsets for the last time.
+    /// Marks a group as moved, if it has stopped in the source and its offsets are copied.
     MoveGroup {
         mirror: String,
         group: String,

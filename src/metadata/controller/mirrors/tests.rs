@@ -120,3 +120,20 @@ fn a_snapshot_keeps_mirrors_and_a_quorum_recovery_pauses_them() {
     let recovered = replayed(recovered_records(image, Timestamp(2)));
     assert_eq!(mode(&recovered), TopicMode::Paused);
 }
+
+#[test]
+fn a_mirror_is_not_deleted_before_it_has_released_the_registry() {
+    let mut cluster = mirroring();
+    let registry = |cluster: &Cluster| cluster.image().mirrors.by_name["old"].registry;
+    let with_url = Properties([(REGISTRY_URL.to_owned(), "http://a".to_owned())].into());
+    change(&mut cluster, MirrorChange::Configure(with_url)).unwrap();
+    assert_eq!(registry(&cluster), RegistryHold::Held);
+    change(&mut cluster, MirrorChange::Configure(Properties::default())).unwrap();
+    assert_eq!(registry(&cluster), RegistryHold::Releasing);
+    apply(&mut cluster, Action::Stop);
+    let sealing = partition(&cluster).leader_epoch;
+    report_promotion(&mut cluster, sealing);
+    change(&mut cluster, MirrorChange::Delete).unwrap_err();
+    change(&mut cluster, MirrorChange::FreeRegistry).unwrap();
+    change(&mut cluster, MirrorChange::Delete).unwrap();
+}

@@ -272,6 +272,7 @@ async fn check(pair: &Pair, variant: Variant, before: &[Acknowledged], after: &[
             "{verdict:#?}"
         );
     }
+    assert_eq!(pair.new.has_uploaded(), variant.is_tiered);
     let mirror = MIRROR.to_owned();
     pair.new
         .admin

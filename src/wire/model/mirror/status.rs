@@ -49,7 +49,7 @@ pub struct MirrorStatus {
     pub properties: Properties,
     /// The topic patterns, each with whether it includes. The last one that matches decides.
     pub rules: Vec<(String, bool)>,
-    /// The groups whose offsets are no longer copied.
+    /// The groups that consume in this cluster.
     pub moved_groups: Vec<String>,
     /// Whether the schema registry rejects new schemas because of this mirror.
     pub is_holding_registry: bool,

@@ -230,13 +230,16 @@ fn a_failover_needs_no_source() {
 }
 
 #[test]
-fn the_offsets_of_a_group_stay_within_the_copy_and_stop_following_once_it_has_moved() {
+fn the_offsets_of_a_group_stay_within_the_copy_and_never_move_back_once_it_has_moved() {
     with_mirror(NewTopic::new(PLAIN), async |pair, mut producer| {
         let at = |offset| BTreeMap::from([(TopicPartition::new(PLAIN, 0), Offset(offset))]);
         pair.old.commit("readers", &at(9)).await;
         pass(&pair, 10).await;
         assert_eq!(pair.new.committed("readers").await, at(3));
         producer.write_round(&[FIRST; 7], true).await.unwrap();
+        pair.old.commit("readers", &at(10)).await;
+        pass(&pair, 10).await;
+        pair.old.commit("readers", &at(9)).await;
         retry("the move", async || {
             let (mirror, group) = (MIRROR.to_owned(), "readers".to_owned());
             let moved = pair
@@ -250,5 +253,33 @@ fn the_offsets_of_a_group_stay_within_the_copy_and_stop_following_once_it_has_mo
         pair.old.commit("readers", &at(1)).await;
         pass(&pair, 10).await;
         assert_eq!(pair.new.committed("readers").await, at(9));
+        pair.old.commit("readers", &at(10)).await;
+        pass(&pair, 10).await;
+        assert_eq!(pair.new.committed("readers").await, at(10));
+
+        pair.new.commit("readers", &at(2)).await;
+        pair.apply(Action::Promote).await;
+        let expected = "is 10 in the source, and 2 here";
+        pair.status_when(|it| {
+            it.notes
+                .iter()
+                .any(|it| it.contains("waits") && it.contains(expected))
+        })
+        .await;
+    });
+}
+
+#[test]
+fn a_copy_that_ends_in_a_transaction_is_not_reported_as_hanging() {
+    with_mirror(NewTopic::new(PLAIN), async |pair, _| {
+        let mut producer = Producer::start(&pair.old, 1, true).await;
+        producer.age_ms = 3_600_000;
+        producer.write(FIRST, 0, 0).await.unwrap();
+        wait_for_end(&pair, 4).await;
+        pair.apply(Action::Pause).await;
+        pass(&pair, 30).await;
+        let problems = pair.new.admin.cluster_health().await.unwrap().problems;
+        let has = |kind| problems.iter().any(|it| it.kind == kind);
+        assert!(has("mirror") && !has("transaction-hanging"), "{problems:?}");
     });
 }

@@ -10,7 +10,7 @@ use super::PARTITIONS;
 use super::site::Site;
 use crate::simulation::Simulation;
 use milena_wire::message;
-use milena_wire::model::{ProducerEpoch, ProducerId};
+use milena_wire::model::{ProducerEpoch, ProducerId, Timestamp};
 use milena_wire::protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use milena_wire::protocol::messages::{
     EndTxnRequest, FindCoordinatorRequest, InitProducerIdRequest, ProduceRequest, ProduceResponse,
@@ -36,6 +36,8 @@ pub(super) struct Producer {
     identity: (i64, i16),
     sequences: BTreeMap<Partition, i32>,
     next_value: u64,
+    /// How far its timestamps are in the past.
+    pub(super) age_ms: i64,
     /// The partition, key and value of the last batch.
     last: Option<(Partition, u64, u64)>,
     acknowledged: Vec<Acknowledged>,
@@ -52,6 +54,7 @@ impl Producer {
             identity: (-1, -1),
             sequences: BTreeMap::new(),
             next_value: number * 1_000_000,
+            age_ms: 0,
             last: None,
             acknowledged: Vec::new(),
         };
@@ -154,7 +157,12 @@ impl Producer {
         Ok(())
     }
 
-    async fn write(&mut self, partition: Partition, key: u64, value: u64) -> Result<i64, i16> {
+    pub(super) async fn write(
+        &mut self,
+        partition: Partition,
+        key: u64,
+        value: u64,
+    ) -> Result<i64, i16> {
         self.last = Some((partition, key, value));
         let (id, epoch) = self.identity;
         let sequence = self.sequences.entry(partition).or_default();
@@ -165,7 +173,7 @@ impl Producer {
             builder = builder.transactional();
         }
         builder.append(
-            self.simulation.now(),
+            Timestamp(self.simulation.now().0 - self.age_ms),
             Some(&key.to_be_bytes()),
             Some(&value.to_be_bytes()),
             &[],

@@ -161,6 +161,14 @@ impl Site {
         self.startups.borrow_mut().push(startup);
     }
 
+    /// Whether its object store has a segment.
+    pub(super) fn has_uploaded(&self) -> bool {
+        let objects = self.store.iter().flat_map(SeededStore::objects);
+        objects
+            .into_iter()
+            .any(|(key, _)| key.contains("/segments/"))
+    }
+
     pub(super) async fn kill(&self, index: usize) {
         self.nodes[index].lock().await.kill().await;
     }
