@@ -82,11 +82,13 @@ pub(crate) fn recover(
         log_start_offset: recovered.log_start_offset,
         log_end_offset: recovered.log_end_offset,
         // After a crash, replay everything above the recovery point. This also rebuilds the
-        // transaction indexes, which have no checksums.
+        // transaction indexes, which have no checksums. Deleted segments cannot be replayed, so the
+        // snapshot that follows them counts even if the checkpointed recovery point is older.
         snapshot_max: if input.clean_shutdown {
             recovered.log_end_offset
         } else {
-            recovered.recovery_point
+            let first = recovered.segments.first().map(|it| it.base_offset);
+            recovered.recovery_point.max(first.unwrap_or_default())
         },
         segments: &mut recovered.segments,
         snapshots: taken.snapshots,

@@ -122,7 +122,11 @@ pub(super) fn end_of_epoch(
     if found.is_some() || !is_copy {
         return found;
     }
-    log.end_offset_for_epoch(log.latest_epoch()?.min(epoch))
+    match log.latest_epoch() {
+        Some(latest) => log.end_offset_for_epoch(latest.min(epoch)),
+        // All records are deleted, which a follower may not know yet.
+        None => Some((epoch, log.log_end_offset())),
+    }
 }
 
 impl PartitionActor {

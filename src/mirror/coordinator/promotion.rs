@@ -36,7 +36,9 @@ enum Waiting {
     Quiet,
     #[error("records of {0} are not copied yet")]
     Records(String),
-    #[error("a transaction is open in {0}; it ends with its producer's transaction.timeout.ms")]
+    #[error(
+        "a transaction is open in {0}; it ends with its producer's transaction.timeout.ms, unless it hangs in the source"
+    )]
     Transactions(String),
     #[error("{0} cannot follow the source; --describe says why")]
     Topics(String),

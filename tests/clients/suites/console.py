@@ -26,7 +26,7 @@ SETTINGS = ["group.initial.rebalance.delay.ms=0", "offsets.topic.num.partitions=
 PAGES = ["/", "/topics", "/topics/create", "/topic?topic=orders", "/topic/records?topic=orders", "/topic/configs?topic=orders",
          "/topic/record?topic=orders&partition=0&offset=0", "/topic/why?topic=orders&partition=0", "/groups", "/brokers",
          "/health", "/quotas/set", "/topic/configs/edit?topic=orders&config=retention.ms",
-         "/broker?broker=1", "/transactions", "/balance", "/balance/replicate", "/reassignments", "/acls", "/acls/create", "/users", "/quotas"]
+         "/broker?broker=1", "/transactions", "/balance", "/balance/replicate", "/mirrors", "/reassignments", "/acls", "/acls/create", "/users", "/quotas"]
 
 
 def topics(site: Site) -> None:

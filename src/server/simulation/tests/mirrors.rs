@@ -18,9 +18,9 @@ use self::producers::{Acknowledged, Producer};
 use self::site::{Log, MIRROR, Pair, Site, retry};
 use super::seeds::try_scenario;
 use crate::simulation::Simulation;
-use milena_client::{NewTopic, OffsetAndMetadata};
+use milena_client::{ClientError, NewTopic, OffsetAndMetadata};
 use milena_wire::model::mirror::{Action, MirrorStatus, Operation, PartitionState, TopicMode};
-use milena_wire::model::{ErrorCode, Offset, TopicPartition};
+use milena_wire::model::{ErrorCode, Offset, Timestamp, TopicPartition};
 
 const PLAIN: &str = "letters";
 const COMPACTED: &str = "addresses";
@@ -89,6 +89,7 @@ async fn trial(simulation: Simulation, variant: Variant) {
     if variant.is_lossy {
         // An election after the promotion would change the source once more.
         faults.take().unwrap().end().await;
+        repair_source(&pair).await;
     }
     if variant.is_planned {
         let offsets = commit_ends(&pair.old).await;
@@ -150,8 +151,13 @@ async fn disturb_source(pair: &Pair, variant: Variant) {
         .alter_consumer_group_offsets(GROUP, commit)
         .await;
     if variant.is_lossy && simulation.below(8) == 0 {
-        let all = BTreeMap::from([(key, Offset(-1))]);
-        let _ = pair.old.admin.delete_records(all).await;
+        let end = pair.old.log(PARTITIONS[0]).await.end;
+        pair.deleted_before.set(pair.deleted_before.get().max(end));
+        let _ = pair
+            .old
+            .admin
+            .delete_records([(key, Offset(end))].into())
+            .await;
     }
     recover(pair, variant).await;
 }
@@ -170,6 +176,28 @@ async fn recover(pair: &Pair, variant: Variant) -> bool {
 fn is_promoted(status: &MirrorStatus) -> bool {
     let modes = status.topics.iter().map(|it| it.mode);
     modes.eq([TopicMode::Promoted; 2])
+}
+
+/// Repeats the deletion and ends the transactions that an unclean election has undone.
+async fn repair_source(pair: &Pair) {
+    let admin = &pair.old.admin;
+    let keys = PARTITIONS.map(|(topic, index)| TopicPartition::new(topic, index));
+    let end = pair.old.log(PARTITIONS[0]).await.end;
+    let before = Offset(pair.deleted_before.get().min(end));
+    retry("the repair", async || {
+        let deleted = admin
+            .delete_records([(keys[0].clone(), before)].into())
+            .await?;
+        deleted.into_values().collect::<Result<Vec<_>, _>>()?;
+        let hanging =
+            admin.find_hanging_transactions(keys.clone().into(), None, Timestamp(i64::MAX));
+        for (key, producer) in hanging.await? {
+            let start = producer.transaction_start_offset.unwrap();
+            admin.abort_transaction_at(key, start).await?;
+        }
+        Ok::<_, ClientError>(())
+    })
+    .await;
 }
 
 async fn commit_ends(source: &Site) -> BTreeMap<TopicPartition, Offset> {

@@ -652,3 +652,22 @@ fn uploaded_records_survive_a_random_series_of_tier_disasters() {
         });
     }
 }
+
+#[test]
+fn a_producer_is_known_after_a_kill_although_its_records_are_only_in_the_tier() {
+    use milena_wire::model::{ProducerEpoch, ProducerId};
+    Simulation::run(1, async |simulation| {
+        let mut site = Site::new(simulation).await;
+        let builder = milena_wire::record::BatchBuilder::new();
+        let mut builder = builder.producer(ProducerId(7), ProducerEpoch(0), 0);
+        builder.append(site.simulation.now(), None, Some(b"once"), &[]);
+        let batch = builder.build().unwrap();
+        site.letters().append(batch.clone()).await.unwrap();
+        site.simulation.pass(Duration::from_secs(15)).await;
+        assert!(!site.has_local_segment(0));
+        site.restart().await;
+        site.simulation.pass(Duration::from_secs(15)).await;
+        site.letters().append(batch).await.unwrap();
+        assert_eq!(site.letters().offsets().await.unwrap().end, Offset(1));
+    });
+}

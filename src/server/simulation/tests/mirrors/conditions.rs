@@ -283,3 +283,18 @@ fn a_copy_that_ends_in_a_transaction_is_not_reported_as_hanging() {
         assert!(has("mirror") && !has("transaction-hanging"), "{problems:?}");
     });
 }
+
+#[test]
+fn followers_stay_in_sync_when_the_source_deletes_all_records() {
+    with_mirror(NewTopic::new(PLAIN), async |pair, _| {
+        delete_records(&pair.old, 3).await.unwrap();
+        pass(&pair, 30).await;
+        let metadata = pair
+            .new
+            .admin
+            .metadata(Some(vec![PLAIN.to_owned()]), false)
+            .await;
+        assert_eq!(metadata.unwrap().topics[0].partitions[0].isr_nodes.len(), 3);
+        assert_eq!(pair.new.log(FIRST).await.start, 3);
+    });
+}

@@ -302,6 +302,8 @@ pub(super) struct Pair {
     pub(super) new: Site,
     /// Faults follow each other closely, and mostly hit the new cluster.
     pub(super) is_turbulent: Cell<bool>,
+    /// The highest start offset that the source was asked for.
+    pub(super) deleted_before: Cell<i64>,
 }
 
 /// Faults that are being injected.
@@ -320,6 +322,7 @@ impl Pair {
             old: Site::start(simulation, "old", false).await,
             new: Site::start(simulation, "new", is_tiered).await,
             is_turbulent: Cell::new(false),
+            deleted_before: Cell::new(0),
         }
     }
 
