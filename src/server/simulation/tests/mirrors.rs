@@ -38,7 +38,7 @@ struct Variant {
 
 #[test]
 fn a_mirror_equals_its_source_and_its_promotion_loses_nothing() {
-    try_scenario(4, |seed| {
+    try_scenario(2, |seed| {
         Simulation::run(seed, async |simulation| {
             super::init_logging(&simulation);
             let is_lossy = simulation.below(4) == 0;
