@@ -217,7 +217,9 @@ fn check_topics_and_settings(image: &Image, seen: &Expected) {
         let settings = settings.map(|settings| (**settings).clone());
         let expected = &seen.configs[&format!("topic {}", topic.name)];
         assert_eq!(settings.unwrap_or_default(), *expected, "{}", topic.name);
-        if !topic.is_internal() && !["load", "transactions", "_schemas"].contains(&&*topic.name) {
+        let is_checked_apart = ["load", "transactions", "_schemas"].contains(&&*topic.name)
+            || seen.mirror_topics.contains_key(&*topic.name);
+        if !topic.is_internal() && !is_checked_apart {
             let all = (0..topic.partitions.len()).map(|index| format!("{}-{index}", topic.name));
             partitions.extend(all);
         }
