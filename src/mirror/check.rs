@@ -19,7 +19,7 @@ use milena_metadata::config_check::check_value;
 use milena_metadata::internal_topics::SCHEMAS;
 use milena_metadata::mirrors::Selection;
 use milena_replication::mirror::usable_batches;
-use milena_security::acl::AclOperation;
+use milena_security::acl::{AclFilter, AclOperation};
 use milena_wire::model::mirror::{Check, Finding, REGISTRY_URL};
 use milena_wire::model::{ErrorCode, Offset, TopicPartition, shown};
 use milena_wire::protocol::api_key;
@@ -340,12 +340,7 @@ impl Checker<'_> {
     }
 
     async fn has_authorizer(&self) -> bool {
-        let error = self
-            .node
-            .admin
-            .describe_acls(crate::coordinator::ALL_ACLS)
-            .await
-            .err();
+        let error = self.node.admin.describe_acls(AclFilter::ANY).await.err();
         error.is_none_or(|it| it.code() != Some(ErrorCode::SecurityDisabled))
     }
 

@@ -16,7 +16,6 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-pub(crate) use self::access::ALL_ACLS;
 pub(crate) use self::groups::{has_had_members, has_members, list_groups, read_offsets};
 use crate::board::{Board, STALLED_AFTER};
 use crate::node::{Node, changed};

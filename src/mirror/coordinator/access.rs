@@ -9,7 +9,7 @@ use super::{Coordinator, Notes};
 use crate::status::Note;
 use crate::{MirrorError, Source};
 use milena_client::ClientError;
-use milena_security::acl::{AclFilter, NameFilter};
+use milena_security::acl::AclFilter;
 use milena_security::{Acl, QuotaEntity};
 use milena_wire::CollectTree as _;
 use milena_wire::model::{ErrorCode, shown};
@@ -17,18 +17,9 @@ use milena_wire::model::{ErrorCode, shown};
 const ACLS_PER_REQUEST_MAX: usize = 1_000;
 const NOTES_MAX: usize = 3;
 
-pub(crate) const ALL_ACLS: AclFilter = AclFilter {
-    resource: None,
-    name: NameFilter::Any,
-    principal: None,
-    host: None,
-    operation: None,
-    permission: None,
-};
-
 impl Source {
     pub(crate) async fn acls(&self) -> Result<Vec<Acl>, ClientError> {
-        match self.admin.describe_acls(ALL_ACLS).await {
+        match self.admin.describe_acls(AclFilter::ANY).await {
             Err(error) if error.code() == Some(ErrorCode::SecurityDisabled) => Ok(Vec::new()),
             acls => acls,
         }
