@@ -70,6 +70,7 @@ pub(crate) fn recover(
     if taken.has_times {
         segment_times::recall(&**context.disk, context.directory, &mut recovered.segments)?;
     }
+    remove_epochs_beyond(context, &checkpointed, recovered.log_end_offset)?;
     if !epochs_known {
         epochs.clear();
     }
@@ -158,6 +159,24 @@ fn assemble(
     recovered.active = loaded.active;
     recovered.segments = loaded.segments;
     Ok(recovered)
+}
+
+/// Durably removes an epoch checkpoint that starts after the end of the log. If another power loss
+/// restored it, the new batches before that start would look deleted, and get its epochs.
+fn remove_epochs_beyond(
+    context: &RecoveryContext<'_>,
+    checkpointed: &LeaderEpochs,
+    end: Offset,
+) -> Result<(), StorageError> {
+    if checkpointed
+        .earliest()
+        .is_none_or(|it| it.start_offset <= end)
+    {
+        return Ok(());
+    }
+    let path = context.directory.join(LEADER_EPOCH_CHECKPOINT);
+    context.disk.remove_file(&path)?;
+    context.disk.sync_dir(context.directory)
 }
 
 /// Reads the leader epoch checkpoint. The flag is `false` if it is missing, empty or corrupt.
