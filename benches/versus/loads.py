@@ -74,7 +74,7 @@ def produce(mib, record_bytes, batch_bytes, replicas=1, **more):
 def keyed(requests):
     def measure(driver, server, size):
         with Topic(driver, server, partitions=10) as topic:
-            return per_record(driver.load("keyed", server, gated=True, topic=topic, partitions=10, connections=50,
+            return per_record(driver.load("keyed", server, gated=True, topic=topic, connections=50,
                                           batch_records=10, record_bytes=100, keys="yes", requests=int(requests * size)))
     return measure
 

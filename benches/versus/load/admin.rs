@@ -120,6 +120,35 @@ fn pairs(text: &str) -> Result<Vec<(&str, &str)>, Failure> {
         .collect()
 }
 
+fn metadata(connection: &mut Connection, names: &[String]) -> Result<MetadataResponse, Failure> {
+    let asked = names.iter().map(|topic| {
+        message!(metadata_request::MetadataRequestTopic {
+            name: Some(StrBytes::from(topic.as_str())),
+        })
+    });
+    let request = message!(MetadataRequest {
+        topics: Some(asked.collect()),
+        allow_auto_topic_creation: false,
+    });
+    connection.ask(9, &request)
+}
+
+/// Returns each partition of a topic with the address of its leader.
+pub(crate) fn leaders(broker: SocketAddr, topic: &str) -> Result<Vec<(i32, SocketAddr)>, Failure> {
+    let answer = metadata(&mut Connection::open(broker, 1 << 16)?, &[topic.to_owned()])?;
+    let mut leaders = Vec::new();
+    for partition in answer.topics.iter().flat_map(|topic| &topic.partitions) {
+        let leader = answer
+            .brokers
+            .iter()
+            .find(|it| it.node_id == partition.leader_id);
+        let leader = leader.ok_or("a partition has no leader")?;
+        let address = format!("{}:{}", leader.host, leader.port).parse()?;
+        leaders.push((partition.partition_index, address));
+    }
+    Ok(leaders)
+}
+
 /// Waits until all partitions have a leader, and returns the first partition's.
 fn wait_for_leaders(
     connection: &mut Connection,
@@ -131,16 +160,7 @@ fn wait_for_leaders(
     let begun = now_ns();
     let timeout_ns = u64::try_from(3 * TIMEOUT.as_nanos())?;
     while now_ns() - begun < timeout_ns {
-        let asked = names.iter().map(|topic| {
-            message!(metadata_request::MetadataRequestTopic {
-                name: Some(StrBytes::from(topic.as_str())),
-            })
-        });
-        let request = message!(MetadataRequest {
-            topics: Some(asked.collect()),
-            allow_auto_topic_creation: false,
-        });
-        let answer: MetadataResponse = connection.ask(9, &request)?;
+        let answer = metadata(connection, names)?;
         let led = answer.topics.iter().flat_map(|topic| &topic.partitions);
         let led = led.filter(|partition| partition.error_code == 0 && partition.leader_id >= 0);
         if led.count() == wanted {

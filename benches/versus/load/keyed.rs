@@ -1,8 +1,12 @@
 //! Many unthrottled producers of small keyed batches, each with one request in flight.
 
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+
 use serde_json::json;
 
 use crate::Failure;
+use crate::admin;
 use crate::args::Args;
 use crate::batch::{Seed, Shape};
 use crate::epoll::Poll;
@@ -11,67 +15,123 @@ use crate::produce::warm_up;
 use crate::stats;
 use crate::wire::{self, Connection, TIMEOUT};
 
-/// `topic= partitions= connections=50 batch_records=10 record_bytes= requests=`.
+/// A connection to one leader.
+struct Producer {
+    connection: Connection,
+    /// The index of the leader's requests.
+    leader: usize,
+    sent_at: u64,
+}
+
+/// The requests for one leader, which its connections send in turn.
+struct Requests {
+    address: SocketAddr,
+    frames: Vec<Vec<u8>>,
+    sent: usize,
+}
+
+/// `topic= connections=50 per_request=1 batch_records=10 record_bytes= requests= [seconds=]`: each
+/// request has a batch for `per_request` partitions. The load ends at the first of the two limits.
 pub(crate) fn run(args: &Args) -> Result<(), Failure> {
-    let (topic, partitions) = (args.text("topic")?, args.number("partitions", 10)?);
-    let requests = args.number("requests", 10_000u64)?;
-    let shape = Shape::of(args)?;
-    let (mut frames, mut seed) = (Vec::new(), Seed::new(3));
-    for number in 0..8 * partitions {
-        let (batch, _) = shape.build(&mut seed)?;
-        frames.push(wire::produce_frame(topic, &[(number % partitions, &batch)]));
-    }
+    let mut leaders = encode(args)?;
     let poll = Poll::new()?;
-    let mut connections = Vec::new();
+    let mut producers = Vec::new();
     for number in 0..args.number("connections", 50usize)? {
-        let mut connection = Connection::open(args.address()?, 4096)?;
+        let leader = number % leaders.len();
+        let Requests {
+            address, frames, ..
+        } = &mut leaders[leader];
+        let mut connection = Connection::open(*address, 4096)?;
         let place = number % frames.len();
         warm_up(&mut connection, &mut frames[place])?;
         poll.add(&connection.stream, number)?;
-        connections.push((connection, 0));
+        producers.push(Producer {
+            connection,
+            leader,
+            sent_at: 0,
+        });
     }
+    let requests_max = args.number("requests", 10_000usize)?;
     gate::mark(args.gated(), "begin")?;
     let begun = now_ns();
-    let mut waits = drive(&poll, &mut connections, &frames, requests)?;
+    let deadline = begun + args.number("seconds", 3600u64)? * 1_000_000_000;
+    let mut waits = drive(&poll, &mut producers, &mut leaders, requests_max, deadline)?;
     let seconds = (now_ns() - begun) as f64 / 1e9;
     gate::mark(args.gated(), "end")?;
-    let records = requests * args.number("batch_records", 10u64)?;
+    let requests = waits.len() as u64;
+    let records =
+        requests * args.number("per_request", 1u64)? * args.number("batch_records", 10u64)?;
     gate::result(&json!({
         "records": records, "requests": requests, "seconds": seconds,
         "records_per_second": records as f64 / seconds, "answered": stats::summary(&mut waits),
     }))
 }
 
-/// Keeps one request in flight on each connection until all requests have completed.
+/// Encodes eight requests for each partition of the topic.
+fn encode(args: &Args) -> Result<Vec<Requests>, Failure> {
+    let topic = args.text("topic")?;
+    let per_request = args.number("per_request", 1usize)?;
+    let shape = Shape::of(args)?;
+    let mut seed = Seed::new(3);
+    let mut partitions: BTreeMap<SocketAddr, Vec<i32>> = BTreeMap::new();
+    for (partition, leader) in admin::leaders(args.address()?, topic)? {
+        partitions.entry(leader).or_default().push(partition);
+    }
+    let mut all = Vec::new();
+    for (address, led) in partitions {
+        let mut frames = Vec::new();
+        for some in led.repeat(8).chunks_exact(per_request) {
+            let (batch, _) = shape.build(&mut seed)?;
+            let batches = Vec::from_iter(some.iter().map(|partition| (*partition, &batch[..])));
+            frames.push(wire::produce_frame(topic, &batches));
+        }
+        all.push(Requests {
+            address,
+            frames,
+            sent: 0,
+        });
+    }
+    Ok(all)
+}
+
+/// Keeps one request in flight on each connection, and returns the time that each has taken.
 fn drive(
     poll: &Poll,
-    connections: &mut [(Connection, u64)],
-    frames: &[Vec<u8>],
-    requests: u64,
+    producers: &mut [Producer],
+    leaders: &mut [Requests],
+    requests_max: usize,
+    deadline: u64,
 ) -> Result<Vec<u64>, Failure> {
-    let (mut sent, mut waits) = (0, Vec::new());
-    let mut send = |(connection, since): &mut (Connection, u64)| {
-        if sent < requests {
-            *since = now_ns();
-            connection.send(&frames[sent as usize % frames.len()])?;
+    let mut sent = 0;
+    let mut send = |producer: &mut Producer| {
+        producer.sent_at = now_ns();
+        if sent < requests_max && producer.sent_at < deadline {
+            let requests = &mut leaders[producer.leader];
+            let frame = &requests.frames[requests.sent % requests.frames.len()];
+            producer.connection.send(frame)?;
+            requests.sent += 1;
             sent += 1;
         }
-        Ok::<(), Failure>(())
+        Ok::<_, Failure>(sent)
     };
-    connections.iter_mut().try_for_each(&mut send)?;
-    while (waits.len() as u64) < requests {
+    let mut expected = 0;
+    for producer in producers.iter_mut() {
+        expected = send(producer)?;
+    }
+    let mut waits = Vec::new();
+    while waits.len() < expected {
         let ready = poll.wait(TIMEOUT)?;
         if ready.is_empty() {
             return Err("timed out waiting for responses".into());
         }
         for number in ready {
-            let producer = &mut connections[number];
-            let Some(answer) = producer.0.poll()? else {
+            let producer = &mut producers[number];
+            let Some(answer) = producer.connection.poll()? else {
                 continue;
             };
             wire::expect_produced(answer)?;
-            waits.push(now_ns() - producer.1);
-            send(producer)?;
+            waits.push(now_ns() - producer.sent_at);
+            expected = send(producer)?;
         }
     }
     Ok(waits)
