@@ -16,6 +16,7 @@ mod follower;
 pub mod free_space;
 pub mod gauges;
 mod hanging_transactions;
+mod journal;
 pub mod lifecycle;
 mod markers;
 pub mod messages;

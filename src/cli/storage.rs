@@ -17,6 +17,7 @@ use milena_storage::disk::{Disk, DiskFile, SystemDisk};
 use milena_storage::log_dir::{DirectoryRole, LOCK_FILE, PartitionDirectory};
 use milena_storage::verify::{
     Checked, Ends, Finding, Weight, check_checkpoints, list_directory, verify_partition,
+    with_journal,
 };
 
 /// The maximum number of partitions verified in parallel.
@@ -93,6 +94,7 @@ fn verify_directory(directory: &Path) -> Result<Tally, String> {
     };
     let _lock = take(&*disk, &root)?;
     let mut tally = Tally::default();
+    let disk = with_journal(disk, &root, &mut |finding| tally.report(&finding)).map_err(message)?;
     let partitions = if is_partition {
         vec![directory.clone()]
     } else {

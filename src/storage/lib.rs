@@ -16,6 +16,8 @@ pub mod closed_logs;
 pub mod disk;
 mod error;
 mod index_file;
+#[doc(hidden)]
+pub mod journal;
 pub mod leader_epochs;
 mod log;
 mod log_config;

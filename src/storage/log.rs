@@ -26,6 +26,7 @@ mod flush_job;
 mod index_check;
 mod index_rebuild;
 mod inspection;
+mod journaling;
 mod log_copy;
 mod producers;
 mod reader;
@@ -55,6 +56,7 @@ pub use cache_trim::CacheTrim;
 pub use cleanable::Cleanable;
 pub use cleaning::{Cleaning, CleaningHold};
 pub use deferred_read::DeferredRead;
+pub(crate) use flush_job::UnflushedTail;
 pub use flush_job::{FlushJob, Flushed};
 pub use inspection::{Inspection, Verdict};
 pub use log_copy::{Chunk, CopyError, CopySettings};
@@ -68,6 +70,7 @@ pub use timestamps::TimestampedOffset;
 use milena_wire::model::{LeaderEpoch, Offset, Timestamp, TopicId};
 
 use super::disk::Disk;
+use super::journal::Link;
 use super::leader_epochs::LEADER_EPOCH_CHECKPOINT;
 use super::producer_state::{ProducerShare, ProducerStates};
 use super::recovery::{
@@ -152,6 +155,9 @@ pub struct Log {
     in_flight: Option<InFlightFlush>,
     /// The number of flush jobs created.
     flush_jobs: u64,
+    /// Set while the directory's journal may have entries of this log. Records below the recovery
+    /// point may then be durable only in the journal.
+    journal: Option<Arc<Link>>,
     /// `Some` if the log was opened from its clean shutdown summary. Holds the directory's
     /// modification time at that point, if known.
     untouched_since: Option<Option<Timestamp>>,
@@ -289,6 +295,7 @@ impl Log {
             unflushed_files,
             in_flight: None,
             flush_jobs: 0,
+            journal: None,
             untouched_since: None,
             warned_future_timestamp: false,
             is_deletion_blocked: false,
@@ -329,7 +336,7 @@ impl Log {
         self.log_end_offset
     }
 
-    /// Returns the offset below which all records are flushed.
+    /// Returns the offset below which all records are durable.
     pub fn recovery_point(&self) -> Offset {
         self.recovery_point
     }
@@ -527,12 +534,7 @@ impl Log {
     /// Fails on an I/O error. The next startup must then recover the log.
     pub fn close(&mut self) -> Result<(), StorageError> {
         self.finish()?;
-        if let Some(job) = self.flush_job_with(true) {
-            let flushed = job.run();
-            let flushed = self.note_failure(flushed)?;
-            self.flushed(&flushed);
-        } else {
-            self.refuse_if_poisoned()?;
+        if !self.flush_now_with(true)? {
             self.refuse_if_unflushed()?;
         }
         self.close_idle()

@@ -30,6 +30,7 @@ pub use names::{
 pub use owner::{Owner, find_use, read_owner};
 use serde::{Deserialize, Serialize};
 
+use self::meta_properties::{has_journal_mark, with_journal_mark};
 use super::StorageError;
 use super::checkpoint::{
     CLEANER_CHECKPOINT, HIGH_WATERMARK_CHECKPOINT, LOG_START_CHECKPOINT, RECOVERY_POINT_CHECKPOINT,
@@ -65,7 +66,8 @@ const OWN_DIRECTORIES: [&str; 4] = [
     "lost+found",
 ];
 /// The files of a log directory besides those of [`OwnFile`] and of its reserve.
-const OTHER_FILES: [&str; 10] = [
+const OTHER_FILES: [&str; 11] = [
+    crate::journal::JOURNAL_FILE,
     FIRST_USERS_FILE,
     TIER_CACHE_FILE,
     META_PROPERTIES,
@@ -173,6 +175,40 @@ pub fn write_meta_properties(
     }
     let text = properties.to_text();
     disk.write_file_atomically(&directory.join(META_PROPERTIES), text.as_bytes())
+}
+
+/// What `meta.properties` shows about the directory's journal.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum JournalMark {
+    Present,
+    /// An earlier release may have changed the logs, so no entry applies.
+    Absent,
+    /// The file is missing. No release has run since, because it would have written one.
+    Unknown,
+}
+
+pub(crate) fn journal_mark(disk: &dyn Disk, directory: &Path) -> Result<JournalMark, StorageError> {
+    Ok(match read_meta_text(disk, directory)? {
+        Some(text) if has_journal_mark(&text) => JournalMark::Present,
+        Some(_) => JournalMark::Absent,
+        None => JournalMark::Unknown,
+    })
+}
+
+/// Records durably whether the directory has a journal.
+pub(crate) fn mark_journal(
+    disk: &dyn Disk,
+    directory: &Path,
+    is_marked: bool,
+) -> Result<(), StorageError> {
+    let path = directory.join(META_PROPERTIES);
+    match read_meta_text(disk, directory)? {
+        Some(text) if has_journal_mark(&text) != is_marked => {
+            disk.write_file_atomically(&path, with_journal_mark(&text, is_marked).as_bytes())
+        }
+        None if is_marked => Err(StorageError::NotFound { path }),
+        _ => Ok(()),
+    }
 }
 
 /// Reads and deletes the clean shutdown marker, since the directory is now in use. As in Kafka, an

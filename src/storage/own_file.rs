@@ -18,6 +18,7 @@ pub enum OwnFile {
     CheckpointTopics,
     ClosedLogs,
     DamagedRanges,
+    JournalId,
     LogDirs,
     LogStarts,
     ScrubProgress,
@@ -27,11 +28,12 @@ pub enum OwnFile {
 }
 
 impl OwnFile {
-    pub(crate) const ALL: [OwnFile; 10] = [
+    pub(crate) const ALL: [OwnFile; 11] = [
         OwnFile::BootId,
         OwnFile::CheckpointTopics,
         OwnFile::ClosedLogs,
         OwnFile::DamagedRanges,
+        OwnFile::JournalId,
         OwnFile::LogDirs,
         OwnFile::LogStarts,
         OwnFile::ScrubProgress,
@@ -46,6 +48,7 @@ impl OwnFile {
             OwnFile::CheckpointTopics => "milena-checkpoint-topics",
             OwnFile::ClosedLogs => "milena-closed-logs",
             OwnFile::DamagedRanges => "milena-damaged-ranges",
+            OwnFile::JournalId => "milena-journal-id",
             OwnFile::LogDirs => "milena-log-dirs",
             OwnFile::LogStarts => "milena-log-starts",
             OwnFile::ScrubProgress => "milena-scrub-progress",
@@ -74,6 +77,8 @@ impl OwnFile {
         let read = match self {
             // The manuals of earlier releases tell operators to edit it.
             OwnFile::LogDirs => checked_file::read_editable,
+            // Nothing can rebuild it.
+            OwnFile::JournalId => checked_file::read_editable,
             _ => checked_file::read,
         };
         read(disk, &self.path(directory), LENGTH_MAX)

@@ -16,7 +16,9 @@
 //! failing script is shrunk and printed as a regression test.
 
 mod checks;
+mod journal;
 mod model;
+mod outcome;
 mod partition;
 mod script;
 mod shrink;

@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 use crate::StorageError;
 use milena_wire::model::Offset;
 
-pub use directory::{Contents, Ends, check_checkpoints, list_directory};
+pub use directory::{Contents, Ends, check_checkpoints, list_directory, with_journal};
 pub use partition::{Checked, verify_partition};
 
 /// The severity of a finding.

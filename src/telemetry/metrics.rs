@@ -60,6 +60,12 @@ pub struct Metrics {
     pub partitions_with_hanging_transactions: Gauge,
     /// Log flush durations in seconds.
     pub log_flush_seconds: Histogram,
+    /// Flushes of the journals of all log directories.
+    #[doc(hidden)]
+    pub journal_flushes: Counter,
+    /// Log flushes that those have replaced.
+    #[doc(hidden)]
+    pub journal_entries: Counter,
     /// Segments deleted for age or size.
     pub segments_deleted: Counter,
     /// Bytes of old segments that the scrubber has verified.
@@ -108,6 +114,8 @@ impl Default for Metrics {
             partitions_offline: Gauge::default(),
             partitions_with_hanging_transactions: Gauge::default(),
             log_flush_seconds: seconds(),
+            journal_flushes: Counter::default(),
+            journal_entries: Counter::default(),
             segments_deleted: Counter::default(),
             scrubbed_bytes: Counter::default(),
             damaged_ranges: Gauge::default(),
@@ -236,6 +244,16 @@ impl Metrics {
             "Duration of a log flush",
             Unit::Seconds,
             self.log_flush_seconds.clone(),
+        );
+        to.register(
+            "journal_flushes",
+            "Flushes of the journals of the log directories",
+            self.journal_flushes.clone(),
+        );
+        to.register(
+            "journal_entries",
+            "Log flushes that a flush of a journal has replaced",
+            self.journal_entries.clone(),
         );
         to.register(
             "segments_deleted",

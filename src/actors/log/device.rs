@@ -1,7 +1,7 @@
 //! The storage behind a log directory: its path, disk, disk threads, write backlog and health.
 //!
 //! This is all that a log knows about its directory. The append path reads only atomics here; it
-//! takes a lock only after the disk was full.
+//! takes a lock only after the disk was full, and to queue a flush for the journal.
 
 use std::io;
 use std::path::PathBuf;
@@ -13,6 +13,7 @@ use actix::prelude::*;
 use tokio::sync::watch;
 
 use super::free_space::FreeSpace;
+use super::journal::SharedJournal;
 use super::write_back::{DirtyShare, InFlightBytes, UnflushedBytes};
 use crate::deletion_hold::DeletionHold;
 use crate::runtime::disk_threads::DiskThreads;
@@ -40,6 +41,8 @@ pub struct LogDirLimits {
     pub truncated: TruncatedRetention,
     /// `milena.disk.free.bytes.min`. `None` derives it from the size of the file system.
     pub free_bytes_min: Option<u64>,
+    /// The maximum size of the journal. 0 disables it.
+    pub journal_bytes: u64,
 }
 
 /// A log directory failed while the broker runs.
@@ -81,6 +84,7 @@ pub struct Device {
     /// Mirrors `full.is_some()`, so that appends need no lock.
     is_full: AtomicBool,
     space: FreeSpace,
+    journal: SharedJournal,
     needs_space: watch::Sender<bool>,
     is_retention_requested: AtomicBool,
     checkpoints: AtomicU64,
@@ -105,6 +109,7 @@ impl Device {
             needs_space: watch::Sender::new(false),
             parts,
             unflushed: Arc::default(),
+            journal: SharedJournal::default(),
             offline: AtomicBool::new(false),
             cordoned: AtomicBool::new(false),
             on_failure: OnceLock::new(),
@@ -186,6 +191,15 @@ impl Device {
     /// See [`LogDirLimits::cached_bytes`].
     pub fn cached_bytes(&self) -> Option<u64> {
         self.parts.limits.cached_bytes
+    }
+
+    /// See [`LogDirLimits::journal_bytes`].
+    pub(super) fn journal_bytes(&self) -> u64 {
+        self.parts.limits.journal_bytes
+    }
+
+    pub(crate) fn journal(&self) -> &SharedJournal {
+        &self.journal
     }
 
     /// The limits of the records that logs have truncated.

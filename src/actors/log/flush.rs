@@ -1,8 +1,8 @@
 //! Schedules the flushes of a log and reports them to its partition.
 //!
-//! Flushes run on the directory's disk threads, one at a time, and each covers everything appended
-//! before it starts. Invariant: the partition learns of a flush only after the appends that it
-//! covers, and never of offsets that were truncated in the meantime.
+//! Flushes run one at a time, on the directory's disk threads or through its journal. Each covers
+//! everything appended before it starts. Invariant: the partition learns of a flush only after the
+//! appends that it covers, and never of offsets that were truncated in the meantime.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,6 +11,7 @@ use actix::prelude::*;
 
 use super::messages::FromLog;
 use super::{LogActor, Ownership};
+use milena_storage::journal::ENTRY_BYTES_MAX;
 use milena_storage::{Flushed, Log, StorageError};
 use milena_wire::model::{CONSUMER_OFFSETS, Offset, SHARE_GROUP_STATE};
 use milena_wire::record::batches;
@@ -82,6 +83,12 @@ impl LogActor {
         if self.flush.in_progress {
             return;
         }
+        let has_policy =
+            self.config.flush_messages < i64::MAX.unsigned_abs() || self.config.flush_ms < i64::MAX;
+        let is_small = has_policy && (1..=ENTRY_BYTES_MAX).contains(&log.unflushed_bytes());
+        if is_small && !self.retired && self.device.journal().is_open() {
+            log.join_journal();
+        }
         let Some(job) = log.flush_job() else {
             let left = log.unflushed_messages() > 0;
             let upto = log.recovery_point();
@@ -97,37 +104,40 @@ impl LogActor {
         };
         self.flush.in_progress = true;
         let device = Arc::clone(&self.device);
-        let threads = device.threads().clone();
+        let small_at = is_small.then(|| self.clock.now());
         self.bytes_unflushed = 0;
         let in_flight = self.device.count_in_flight(&mut self.dirty);
         let seconds = self.device.metrics().log_flush_seconds.clone();
         let truncations = self.flush.truncations;
         let run = async move {
             let begun = tokio::time::Instant::now();
-            let result = threads.run(move || job.run()).await;
+            let result = device.flush(job, small_at).await;
             seconds.observe(begun.elapsed().as_secs_f64());
             drop(in_flight);
-            result
+            (result, device)
         };
-        ctx.spawn(run.into_actor(self).map(move |result, actor, ctx| {
-            actor.flush.in_progress = false;
-            if !Arc::ptr_eq(&device, &actor.device) {
-                // The log has moved in the meantime, and the move flushed all of it.
-                return actor.start_flush(ctx);
-            }
-            match result {
-                Ok(Ok(flushed)) => actor.flushed(flushed, truncations, ctx),
-                // A directory could not be opened, so no flush has failed.
-                Ok(Err(StorageError::TooManyFiles { .. })) => {
-                    ctx.run_later(FLUSH_RETRY, LogActor::start_flush);
-                }
-                Ok(Err(error)) => {
-                    actor.with_log(Log::flush_failed);
-                    actor.fail(&error);
-                }
-                Err(failure) => actor.handle_job_failure(failure, ctx),
-            }
-        }));
+        ctx.spawn(
+            run.into_actor(self)
+                .map(move |(result, device), actor, ctx| {
+                    actor.flush.in_progress = false;
+                    if !Arc::ptr_eq(&device, &actor.device) {
+                        // The log has moved in the meantime, and the move flushed all of it.
+                        return actor.start_flush(ctx);
+                    }
+                    match result {
+                        Ok(Ok(flushed)) => actor.flushed(flushed, truncations, ctx),
+                        // A directory could not be opened, so no flush has failed.
+                        Ok(Err(StorageError::TooManyFiles { .. })) => {
+                            ctx.run_later(FLUSH_RETRY, LogActor::start_flush);
+                        }
+                        Ok(Err(error)) => {
+                            actor.with_log(Log::flush_failed);
+                            actor.fail(&error);
+                        }
+                        Err(failure) => actor.handle_job_failure(failure, ctx),
+                    }
+                }),
+        );
     }
 
     fn flushed(&mut self, flushed: Flushed, truncations: u64, ctx: &mut Context<Self>) {

@@ -22,6 +22,10 @@ const INODES_MAX: u64 = 256;
 const LAST_BYTES_MAX: u64 = 256 << 10;
 /// Other programs write too, so even a large disk is measured after this many bytes.
 const CREDIT_MAX: u64 = 64 << 20;
+/// The journal takes at most this part of the file system.
+const JOURNAL_PART: u64 = 50;
+/// Its limit on a disk without a real size, which keeps its files in memory.
+const UNSIZED_JOURNAL_BYTES: u64 = 1 << 20;
 /// The estimate for the blocks that a write takes besides its batches.
 const WRITE_OVERHEAD_BYTES: u64 = 4096;
 
@@ -70,10 +74,19 @@ impl Level {
         self.bytes.free.saturating_sub(LAST_BYTES_MAX) / 2
     }
 
+    pub(super) fn journal_bytes_max(&self) -> u64 {
+        size_of_disk(self.bytes).map_or(UNSIZED_JOURNAL_BYTES, |size| size / JOURNAL_PART)
+    }
+
     /// Whether a copy of `bytes` fits without stopping producers.
     pub(crate) fn has_room_for(&self, bytes: u64) -> bool {
         self.bytes.free >= bytes && self.leaves(5, bytes)
     }
+}
+
+/// Returns the capacity of a file system, if it has a real one.
+fn size_of_disk(space: Space) -> Option<u64> {
+    Some(space.total).filter(|total| *total < u64::MAX / 2)
 }
 
 /// The free space of one log directory, and its reserve.
@@ -118,8 +131,8 @@ impl FreeSpace {
     /// Fails if the directory cannot be reached.
     pub fn measure(&self) -> Result<Level, StorageError> {
         let bytes = self.disk.space(&self.path)?;
-        let size = Some(bytes.total).filter(|total| *total < u64::MAX / 2);
-        let default = size.map_or(0, |size| (size / DEFAULT_PART).min(DEFAULT_BYTES_MAX));
+        let default =
+            size_of_disk(bytes).map_or(0, |size| (size / DEFAULT_PART).min(DEFAULT_BYTES_MAX));
         let level = Level {
             bytes,
             floor: self.configured.unwrap_or(default),

@@ -173,6 +173,12 @@ pub(crate) fn rename_away(
     unique: Uuid,
 ) -> Result<Option<PathBuf>, StorageError> {
     log.retire();
+    // The journal is never replayed into a stray directory.
+    if role == DirectoryRole::Stray
+        && let Err(error) = log.leave_journal()
+    {
+        log::warn!("could not flush a log before it was set aside: {error}");
+    }
     if let Err(error) = log.close_idle() {
         // The log is being deleted, so the error does not matter.
         log::debug!("closing a deleted log: {error}");

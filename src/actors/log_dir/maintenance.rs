@@ -240,8 +240,9 @@ impl Actor for LogDirActor {
     }
 }
 
-/// Writes the final checkpoints and the state of the closed logs, then stops the actor. Sent after
-/// all logs are closed. Returns the value that links the clean-shutdown file to that state.
+/// Removes the journal, writes the final checkpoints and the state of the closed logs, and stops the
+/// actor. Sent after all logs are closed. Returns the value that links the clean-shutdown file to
+/// that state.
 #[derive(Message)]
 #[rtype(result = "Result<u64, StorageError>")]
 pub struct LastCheckpoint;
@@ -253,6 +254,8 @@ impl Handler<LastCheckpoint> for LogDirActor {
         let dir = Arc::clone(&self.dir);
         ctx.stop();
         Box::pin(async move {
+            let device = Arc::clone(&dir.device);
+            dir.device.run(move || device.close_journal()).await?;
             write_checkpoints(Arc::clone(&dir.logs), true).await?;
             let device = Arc::clone(&dir.device);
             device.run(move || dir.startup.write_closed()).await

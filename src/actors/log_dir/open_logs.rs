@@ -278,9 +278,12 @@ impl OpenLogs {
         true
     }
 
-    /// Returns the number of logs with unflushed records.
+    /// Returns the number of logs whose segments may have unflushed records.
     pub fn unflushed_logs(&self) -> usize {
-        let behind = |log: &&OpenLog| log.gauges.recovery_point() < log.reader.log_end_offset();
+        let has_journal = self.device.journal().is_open();
+        let behind = |log: &&OpenLog| {
+            has_journal || log.gauges.recovery_point() < log.reader.log_end_offset()
+        };
         self.by_name().values().filter(behind).count()
     }
 

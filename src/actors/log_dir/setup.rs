@@ -1,5 +1,5 @@
-//! Opens the log directories at startup: locks and formats them, reads their shutdown state and
-//! lists their partitions.
+//! Opens the log directories at startup: locks and formats them, replays their journals, reads
+//! their shutdown state and lists their partitions.
 //!
 //! The broker calls this once, before it starts anything else; it may block. `ownership_check`
 //! first checks that the directories belong to this node.
@@ -12,9 +12,11 @@ use super::ownership_check::OwnershipCheck;
 pub use super::ownership_check::{ConfiguredDirectories, DirectoryRefused};
 use milena_storage::closed_logs::{ClosedLogs, read_closed_logs};
 use milena_storage::disk::{Disk, DiskFile};
+use milena_storage::journal::{self, JOURNAL_FILE};
 use milena_storage::log_dir::{
     self, CleanShutdown, DirectoryRole, KnownDirectories, MetaProperties, Owner, QUORUM_DIRECTORY,
 };
+use milena_storage::reserve::Reserve;
 use milena_storage::{Checkpoints, StorageError, log_starts, unverified_starts};
 use milena_wire::CollectTree as _;
 use milena_wire::model::{BrokerId, ClusterId, DirectoryId, Timestamp, TopicPartition, Uuid};
@@ -305,7 +307,7 @@ impl Opener<'_> {
             let Some(lock) = self.locks.get(&path).map(Arc::clone) else {
                 continue;
             };
-            let id = self.identify(&path, &owner);
+            let id = replay_journal(self.disk, &path).and_then(|()| self.identify(&path, &owner));
             let place = self.configured.log_dirs.iter().position(|dir| *dir == path);
             let Some(place) = place else {
                 // A metadata directory that is not a log directory.
@@ -352,6 +354,32 @@ impl Opener<'_> {
         );
         Ok(id)
     }
+}
+
+/// Restores the records that were durable only in the directory's journal.
+fn replay_journal(disk: &dyn Disk, path: &Path) -> Result<(), StorageError> {
+    let replayed = match journal::recover(disk, path) {
+        Err(error) if error.is_out_of_space() && Reserve::of_log_dir(path, 0).release(disk) => {
+            journal::recover(disk, path)
+        }
+        replayed => replayed,
+    };
+    if replayed.as_ref().is_err_and(StorageError::is_of_device) {
+        log_dir::forget_boot(disk, path);
+    }
+    let path = path.display();
+    match &replayed {
+        Ok(Some(replay)) => log::info!(
+            "replayed the journal of {path}: {} bytes in {} segments",
+            replay.bytes,
+            replay.segments
+        ),
+        Ok(None) => {}
+        Err(error) => log::error!(
+            "could not replay the journal of {path}: {error}; remove the cause and restart, but keep {JOURNAL_FILE}, which may have the only copy of recent records"
+        ),
+    }
+    replayed.map(drop)
 }
 
 fn take(

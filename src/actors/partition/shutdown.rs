@@ -10,10 +10,8 @@ use std::sync::Arc;
 use super::opener::HostedPartition;
 use crate::log_dir::LogDir;
 use milena_storage::StorageError;
+use milena_storage::journal::FLUSHED_TOGETHER_MIN;
 use milena_wire::model::{DirectoryId, TopicPartition};
-
-/// The number of dirty logs from which the whole file system is synced.
-const FLUSHED_TOGETHER_MIN: usize = 64;
 
 /// The logs of one directory that are flushed together.
 struct SharedFlush {

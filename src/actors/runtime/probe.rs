@@ -60,6 +60,10 @@ points! {
     CommittedInUnassignedDirectory,
     /// A move between log directories is about to replace the log with its copy.
     DirectorySwitching,
+    /// Appended records became durable in the journal, and their segment is not flushed.
+    JournalWritten,
+    /// The journal is about to overwrite a half whose segments it has flushed.
+    JournalHalfFreed,
     /// A group or transaction coordinator is loading its partition.
     CoordinatorLoading,
     /// A partition is waiting for the coordinator to verify a transaction.

@@ -435,5 +435,9 @@ fn limits(config: &ServerConfig) -> LogDirLimits {
             bytes: unless_derived(key!("milena.truncated.retention.bytes")),
         },
         free_bytes_min: unless_derived(key!("milena.disk.free.bytes.min")),
+        // The segments that depend on the journal are unflushed too.
+        journal_bytes: file
+            .read::<u64>(key!("milena.journal.bytes"))
+            .min(config.engine.unflushed_bytes_max),
     }
 }

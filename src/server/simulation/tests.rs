@@ -196,6 +196,11 @@ fn a_broker_keeps_acknowledged_records_under_faults() {
 }
 
 #[test]
+fn journaled_records_survive_power_losses() {
+    try_seeds(Plan::for_journal, 3, 1);
+}
+
+#[test]
 fn a_cluster_keeps_acknowledged_records_under_faults() {
     try_seeds(Plan::for_cluster, 4, CLUSTER_MINUTES);
 }

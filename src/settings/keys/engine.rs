@@ -48,6 +48,10 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .at_least(1_048_576)
         .doc("The number of written but unflushed bytes per log directory up to which appends go directly to the page cache. Above it, appends are queued on the directory's disk threads. At half of it, the directory's file system is flushed. The default is lower if `milena.memory.bytes` is small.")
         .deviates(MILENA_SPECIFIC),
+    long("milena.journal.bytes", "67108864")
+        .at_least(0)
+        .doc("The size of a log directory's journal, in which the partitions with `flush.messages` or `flush.ms` share their flushes. It exists from the first time that two of them flush at once until a clean shutdown. It takes at most 2 % of the file system, and at most `milena.unflushed.bytes.max`. With less than 16384 there is no journal, and each partition is flushed separately.")
+        .deviates(MILENA_SPECIFIC),
     long("milena.log.cache.bytes", "-1")
         .at_least(-1)
         .doc("The number of most recently appended bytes per log that stay in the page cache, at least 16 MiB. After each flush, older appends are dropped from the cache, so that their memory is reused. That pauses for 30 seconds whenever a consumer or follower has read older records, and does not apply to compacted or tiered topics. -1 leaves the cache to the kernel.")

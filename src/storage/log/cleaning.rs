@@ -144,18 +144,6 @@ impl Log {
             round: self.cleanings,
         }
     }
-
-    /// Flushes the log synchronously. Returns `false` if no flush could be started.
-    pub(super) fn flush_now(&mut self) -> Result<bool, StorageError> {
-        let Some(job) = self.flush_job() else {
-            self.refuse_if_poisoned()?;
-            return Ok(false);
-        };
-        let flushed = job.run();
-        let flushed = self.note_failure(flushed)?;
-        self.flushed(&flushed);
-        Ok(true)
-    }
 }
 
 impl Cleaning {

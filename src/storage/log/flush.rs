@@ -49,15 +49,35 @@ impl Log {
         self.flush_job_with(false)
     }
 
+    /// Flushes the log synchronously. Returns `false` if no flush could be started.
+    pub(super) fn flush_now(&mut self) -> Result<bool, StorageError> {
+        self.flush_now_with(false)
+    }
+
+    /// Like [`Self::flush_now`], with the job of [`Self::flush_job_with`].
+    pub(super) fn flush_now_with(&mut self, all: bool) -> Result<bool, StorageError> {
+        let Some(job) = self.flush_job_with(all) else {
+            self.refuse_if_poisoned()?;
+            return Ok(false);
+        };
+        let flushed = job.run();
+        let flushed = self.note_failure(flushed)?;
+        self.flushed(&flushed);
+        Ok(true)
+    }
+
     /// Like [`Self::flush_job`]. With `all`, also flushes the active segment's indexes, which are
-    /// not rebuilt after a clean shutdown.
-    pub(super) fn flush_job_with(&mut self, all: bool) -> Option<FlushJob> {
+    /// not rebuilt after a clean shutdown, and the records that are durable only in the journal.
+    fn flush_job_with(&mut self, all: bool) -> Option<FlushJob> {
         let nothing_new = self.log_end_offset <= self.recovery_point && !self.directory_dirty;
-        let nothing_else = self.unflushed_files.is_empty() && self.in_flight.is_none();
+        let nothing_else = self.unflushed_files.is_empty()
+            && self.in_flight.is_none()
+            && !(all && self.journal.is_some());
         if self.poisoned || self.active.is_none() || nothing_new && nothing_else {
             return None;
         }
         self.reclaim_in_flight();
+        let tail = self.tail_for_journal().filter(|_| !all);
         let dirty_from = self.dirty_from;
         let directory_dirty = self.directory_dirty;
         let names = self.unflushed_files.clone();
@@ -94,6 +114,8 @@ impl Log {
             disk: Arc::clone(&self.shared.disk),
             files,
             directories,
+            link: self.journal.clone(),
+            tail,
             done: Flushed {
                 upto: self.log_end_offset,
                 number: self.flush_jobs,

@@ -217,6 +217,10 @@ impl Log {
             "retention would delete up to {first_kept:?}, beyond the limit {limit}"
         );
         if !due.is_empty() {
+            if self.journal.is_some() {
+                // The journal cannot flush a segment during its rename, which may still be undone.
+                self.flush_now()?;
+            }
             // The next segment may be new. Without its name, a power loss would lower the log end.
             let flushed = self.shared.disk.sync_dir(&self.shared.directory);
             self.note_failure(flushed)?;

@@ -104,6 +104,7 @@ impl Log {
             );
             return Ok(Vec::new());
         }
+        self.leave_journal()?;
         let begun = self.begin_swap(&mut replacement);
         self.note_failure(begun)?;
         replacement.in_place = true;

@@ -10,6 +10,7 @@ mod compaction;
 mod damage;
 mod disk_faults;
 mod indexes;
+mod journal;
 mod log_copy;
 mod properties;
 mod read;

@@ -55,6 +55,7 @@ impl Log {
         let first = self.shared.view().segments.first().map(|s| s.base_offset);
         if first.is_some_and(|first| (first..self.log_end_offset).contains(&offset)) {
             self.finish_active()?;
+            self.leave_journal()?;
         }
         Ok(())
     }
@@ -148,6 +149,8 @@ impl Log {
                 .and_then(|()| self.shared.disk.sync_dir(directory));
             self.note_interruption(flushed)?;
         }
+        let removed = self.remove_journal_id();
+        self.note_interruption(removed)?;
         self.generation += 1;
         self.active = None;
         self.log_end_offset = offset;

@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use crate::StorageError;
 use crate::disk::{DirectoryEntry, OpenMode};
 use crate::leader_epochs::LEADER_EPOCH_CHECKPOINT;
+use crate::own_file::OwnFile;
 use crate::partition_metadata::PARTITION_METADATA;
 use crate::segment::names::{FileKind, FileName, Stage};
 use crate::segment::scan::HeaderScan;
@@ -73,7 +74,11 @@ impl Listing {
 }
 
 /// The metadata files of a partition directory.
-const SMALL_FILES: [&str; 2] = [PARTITION_METADATA, LEADER_EPOCH_CHECKPOINT];
+const SMALL_FILES: [&str; 3] = [
+    PARTITION_METADATA,
+    LEADER_EPOCH_CHECKPOINT,
+    OwnFile::JournalId.name(),
+];
 
 /// Completes interrupted operations and lists the directory. Returns `None` if it does not exist.
 ///

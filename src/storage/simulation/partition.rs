@@ -7,6 +7,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use super::journal::TestJournal;
 use super::model::{BuiltBatch, Fault, Model, ProducerModel, StoredBatch, producer_epoch};
 use super::script::{CrashKind, Flaw};
 use crate::disk::seeded::SeededDisk;
@@ -414,9 +415,12 @@ impl TestLog {
         }
     }
 
-    pub(super) fn begin_flush(&mut self) {
+    pub(super) fn begin_flush(&mut self, journal: &TestJournal) {
         if self.flushing.is_some() {
             return;
+        }
+        if let Some(log) = self.log.as_mut().filter(|_| journal.is_open()) {
+            log.join_journal();
         }
         if let Some(job) = self.log.as_mut().and_then(Log::flush_job) {
             self.flushing = Some(Flushing {
@@ -427,11 +431,15 @@ impl TestLog {
         }
     }
 
-    pub(super) fn end_flush(&mut self, disk: &SeededDisk) -> Result<(), Fault> {
+    pub(super) fn end_flush(
+        &mut self,
+        disk: &SeededDisk,
+        journal: &mut TestJournal,
+    ) -> Result<(), Fault> {
         let (Some(flushing), Some(log)) = (self.flushing.take(), self.log.as_mut()) else {
             return Ok(());
         };
-        match flushing.job.run() {
+        match journal.flush(&flushing.job) {
             Ok(done) => {
                 if done.upto.0 != flushing.upto {
                     return Err(format!("{done:?}, expected {}", flushing.upto));
@@ -444,6 +452,14 @@ impl TestLog {
             Err(_) => log.flush_failed(),
         }
         Ok(())
+    }
+
+    /// Makes the model expect what an operation has flushed by itself, in order to leave the journal.
+    pub(super) fn adopt_recovery_point(&mut self) {
+        let point = self.log.as_ref().map(|log| log.recovery_point().0);
+        if let Some(point) = point.filter(|point| *point > self.model.start) {
+            self.model.flushed = self.model.flushed.max(point);
+        }
     }
 
     pub(super) fn truncate(

@@ -25,6 +25,8 @@ pub(super) struct LogSettings {
     pub(super) index_bytes_max: u32,
     pub(super) retention_ms: Option<i64>,
     pub(super) retention_bytes: Option<u64>,
+    /// The size of the directory's journal, or 0.
+    pub(super) journal_bytes: u64,
 }
 
 /// The idempotence case that a batch exercises.
@@ -89,6 +91,8 @@ pub(super) enum Step {
     EndFlush {
         log: usize,
     },
+    /// Flushes the segments that depend on the other half of the journal.
+    WriteBack,
     CloseIdle {
         log: usize,
     },
@@ -188,6 +192,35 @@ pub(super) fn script(seed: u64) -> Script {
     }
 }
 
+/// Like [`script`], but every second seed has a journal, and flushes most of its writes.
+pub(super) fn script_with_any_journal(seed: u64) -> Script {
+    let mut script = script(seed);
+    if seed.is_multiple_of(2) {
+        return script;
+    }
+    let mut random = SplitMix64::new(seed ^ 0x10c);
+    script.settings.journal_bytes = random.pick(&[16 << 10, 32 << 10, 128 << 10]);
+    for step in std::mem::take(&mut script.steps) {
+        script.steps.push(step);
+        let (Step::Append { log, .. }
+        | Step::Run { log, .. }
+        | Step::EndTransaction { log, .. }
+        | Step::Follow { log, .. }) = step
+        else {
+            continue;
+        };
+        let flush = [
+            Step::BeginFlush { log },
+            Step::EndFlush { log },
+            Step::WriteBack,
+        ];
+        script
+            .steps
+            .extend(&flush[..random.pick(&[0, 1, 2, 2, 3, 3, 3])]);
+    }
+    script
+}
+
 fn settings(random: &mut SplitMix64) -> LogSettings {
     LogSettings {
         logs: random.pick(&[1, 1, 2, 3]),
@@ -197,6 +230,7 @@ fn settings(random: &mut SplitMix64) -> LogSettings {
         index_bytes_max: random.pick(&[60, 240, 10_000]),
         retention_ms: random.pick(&[None, Some(5_000), Some(60_000)]),
         retention_bytes: random.pick(&[None, None, Some(3_000)]),
+        journal_bytes: 0,
     }
 }
 

@@ -1,7 +1,7 @@
 mod quorum;
 mod regression;
 
-use super::script::script;
+use super::script::{script, script_with_any_journal};
 use super::shrink::{as_test, shrink};
 use super::*;
 
@@ -26,7 +26,7 @@ fn log_invariants_hold_under_random_faults() {
     let from = number("MILENA_SEED_FROM", 0);
     let mut failures = Vec::new();
     for seed in from..from + number("MILENA_SEEDS", SEEDS) {
-        let script = script(seed);
+        let script = script_with_any_journal(seed);
         if run(&script, InjectedBug::Nothing).is_err() {
             failures.push(report(seed, &script));
         }

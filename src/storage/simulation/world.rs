@@ -8,7 +8,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::checks::{self, ensure, without_faults};
-use super::model::{Fault, Model, StoredBatch};
+use super::journal::TestJournal;
+use super::model::Fault;
+use super::outcome::reconcile;
 use super::partition::{BatchSpec, TestLog, name};
 use super::script::{CrashKind, Flaw, LogSettings, Step};
 use crate::closed_logs::{ClosedLogs, read_closed_logs, write_closed_logs};
@@ -44,6 +46,7 @@ pub(super) struct World {
     now: i64,
     config: Arc<LogConfig>,
     pub(super) partitions: Vec<TestLog>,
+    journal: TestJournal,
     /// The content of the checkpoint files.
     written: Checkpoints,
     /// The checkpoint entries kept for logs that could not be opened.
@@ -53,7 +56,7 @@ pub(super) struct World {
     bug: InjectedBug,
 }
 
-const DIRECTORY: &str = "/data";
+pub(super) const DIRECTORY: &str = "/data";
 /// The maximum number of startup attempts when further crashes interrupt them.
 const STARTS_MAX: usize = 20;
 
@@ -75,6 +78,7 @@ impl World {
             now: 1_000_000,
             config: Arc::new(config(settings)),
             partitions: partitions.collect(),
+            journal: TestJournal::new(settings.journal_bytes),
             written: Checkpoints::default(),
             carried: Checkpoints::default(),
             end: CrashKind::Kill,
@@ -85,6 +89,7 @@ impl World {
             .disk
             .create_dir_all(Path::new(DIRECTORY))
             .and_then(|()| world.disk.sync_dir(Path::new("/")))
+            .and_then(|()| world.journal.format(&world.disk))
             .map_err(|error| error.to_string())?;
         world.start()?;
         Ok(world)
@@ -236,12 +241,15 @@ impl World {
             Step::Roll { log } => self.partitions[index(log)].roll(now),
             Step::BeginFlush { log } => {
                 let partition = &mut self.partitions[index(log)];
-                partition.begin_flush();
+                partition.begin_flush(&self.journal);
                 if self.bug == InjectedBug::EarlyFlushAck && partition.flushing.is_some() {
                     partition.model.flushed = partition.model.end;
                 }
             }
-            Step::EndFlush { log } => self.partitions[index(log)].end_flush(disk)?,
+            Step::EndFlush { log } => {
+                self.partitions[index(log)].end_flush(disk, &mut self.journal)?
+            }
+            Step::WriteBack => self.journal.write_back(),
             Step::CloseIdle { log } => {
                 if let Some(log) = &mut self.partitions[index(log)].log {
                     // The checks after each step catch any wrong effect.
@@ -283,6 +291,11 @@ impl World {
             Step::Hold { log, share, bytes } => self.hold(index(log), share, bytes)?,
             Step::Replay { log } => self.replay(index(log))?,
             _ => {}
+        }
+        if let Step::Truncate { log, .. } | Step::ApplyRetention { log } = *step
+            && self.journal.is_open()
+        {
+            self.partitions[index(log)].adopt_recovery_point();
         }
         Ok(())
     }
@@ -441,6 +454,7 @@ impl World {
                 partition.model.flushed = partition.model.end;
             }
         }
+        self.journal.close()?;
         let mut checkpoints = self.checkpoints();
         for partition in self
             .partitions
@@ -520,6 +534,7 @@ impl World {
 
     /// Opens the directory and all logs. A log that fails to open stays offline.
     fn start(&mut self) -> Result<(), Fault> {
+        self.replay_journal()?;
         let taken = self.take().or_else(|error| {
             if self.disk.has_ended() {
                 return Ok(None);
@@ -575,6 +590,20 @@ impl World {
         }
         self.written = checkpoints;
         self.check_recovery_points();
+        self.journal.create(&self.disk);
+        Ok(())
+    }
+
+    /// Replays the journal. If that fails, the disk is repaired and the broker starts again.
+    fn replay_journal(&mut self) -> Result<(), Fault> {
+        let replay = |world: &mut World| world.journal.recover(&world.disk).err();
+        if replay(self).is_some() && !self.disk.has_ended() {
+            self.kill_broker(CrashKind::Kill);
+            self.disk.repair();
+            if let Some(error) = replay(self).filter(|_| !self.disk.has_ended()) {
+                return Err(format!("the journal is not replayed: {error}"));
+            }
+        }
         Ok(())
     }
 
@@ -668,75 +697,6 @@ impl World {
         }
         Ok(())
     }
-}
-
-/// Checks that the recovered batches and offsets are a possible outcome, and adopts them.
-fn reconcile(
-    model: &mut Model,
-    found: Vec<StoredBatch>,
-    (start, end): (i64, i64),
-    how: CrashKind,
-) -> Result<(), Fault> {
-    let known = |offset: i64| {
-        model
-            .batches
-            .iter()
-            .chain(&model.maybe)
-            .find(|kept| kept.base() == offset)
-    };
-    let mut settled = Vec::new();
-    for batch in &found {
-        let Some(kept) = known(batch.base()) else {
-            return Err(format!("{:?} was never appended", batch.header));
-        };
-        ensure!(
-            kept.bytes == batch.bytes,
-            "{:?} became {:?}",
-            kept.header,
-            batch.header
-        );
-        settled.push(kept.clone());
-    }
-    ensure!(
-        start >= model.floor,
-        "the start {start} is below the checkpoint's {}",
-        model.floor
-    );
-    let nothing_kept = how == CrashKind::PowerLoss && model.flushed <= model.start;
-    let start_max = model.start_max.max(model.start);
-    ensure!(
-        start <= start_max || nothing_kept,
-        "the start {start} is beyond {start_max}"
-    );
-    let mut want = match how {
-        CrashKind::PowerLoss => model.flushed,
-        CrashKind::Kill if model.visible().next().is_none() => model.floor,
-        CrashKind::Kill => model.end,
-    };
-    if let Some(cut) = model.cut {
-        want = want.min(model.boundary(cut));
-    }
-    ensure!(end >= want, "it ends at {end}, but must reach {want}");
-    let mut expected = None;
-    for kept in &settled {
-        let gap = expected.is_some_and(|expected| expected != kept.base());
-        ensure!(!gap, "a hole before {} of {start} to {end}", kept.base());
-        expected = Some(kept.next());
-    }
-    let last = settled.last().map_or(start, StoredBatch::next);
-    ensure!(last == end, "it ends at {end}, its batches at {last}");
-    model.batches.retain(|kept| kept.next() <= start);
-    for kept in settled {
-        model.note_written(&kept)?;
-        model.batches.push(kept);
-    }
-    model.maybe.clear();
-    model.cut = None;
-    (model.start, model.end) = (start, end);
-    model.start_max = start;
-    model.flushed = model.flushed.min(end);
-    model.high_watermark = model.high_watermark.clamp(start, end);
-    Ok(())
 }
 
 fn config(settings: &LogSettings) -> LogConfig {

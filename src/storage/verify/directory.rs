@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use crate::StorageError;
 use crate::checkpoint::{
@@ -9,7 +10,11 @@ use crate::checkpoint::{
     read_offsets,
 };
 use crate::disk::Disk;
-use crate::log_dir::{self, DirectoryRole, META_PROPERTIES, PartitionDirectory, QUORUM_DIRECTORY};
+use crate::journal::{JOURNAL_FILE, Overlay, Replay};
+use crate::log_dir::{
+    self, DirectoryRole, JournalMark, META_PROPERTIES, PartitionDirectory, QUORUM_DIRECTORY,
+    journal_mark,
+};
 use crate::quorum_log::verify_file;
 use crate::scrub::read_damaged_ranges;
 use milena_wire::model::{Offset, TopicPartition};
@@ -30,6 +35,40 @@ pub struct Contents {
 
 /// The verified offset range of each partition.
 pub type Ends = BTreeMap<TopicPartition, Checked>;
+
+/// Returns a disk on which the logs of `directory` include the entries of its journal, if it has one.
+///
+/// # Errors
+/// Fails if the journal or one of its segments cannot be read.
+#[doc(hidden)]
+pub fn with_journal(
+    disk: Arc<dyn Disk>,
+    directory: &Path,
+    report: FindingSink<'_>,
+) -> Result<Arc<dyn Disk>, StorageError> {
+    let path = directory.join(JOURNAL_FILE);
+    let Some(overlay) = Overlay::read(&disk, directory)? else {
+        if !disk.exists(&path)?
+            && journal_mark(&*disk, directory).ok() == Some(JournalMark::Present)
+        {
+            let what = "the file is missing; after a power loss, the logs may lack recent records";
+            report(Finding::damage(&path, what));
+        }
+        return Ok(disk);
+    };
+    let what = match overlay.missing() {
+        Replay { entries: 0, .. } => {
+            "the segments have all its records; the broker removes it when it starts".to_owned()
+        }
+        Replay {
+            bytes, segments, ..
+        } => format!(
+            "it has the only copy of {bytes} bytes in {segments} of the segments, which are verified as part of them; the broker restores them when it starts"
+        ),
+    };
+    report(Finding::note(&path, what));
+    Ok(Arc::new(overlay))
+}
 
 /// Lists a log directory, reports unrecognised entries, and verifies its metadata and quorum files.
 ///

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use crate::StorageError;
 use crate::disk::Disk;
 use crate::leader_epochs::{LEADER_EPOCH_CHECKPOINT, LeaderEpochs};
+use crate::own_file::OwnFile;
 use crate::partition_metadata::{PARTITION_METADATA, read_partition_metadata};
 use crate::producer_state::ProducerStates;
 use crate::scrub::walk::Extent;
@@ -100,6 +101,7 @@ fn list(
             PARTITION_METADATA,
             LEADER_EPOCH_CHECKPOINT,
             SEGMENT_TIMES_FILE,
+            OwnFile::JournalId.name(),
         ];
         let known = known.contains(&entry.name.as_str());
         match FileName::parse(&entry.name) {

@@ -283,8 +283,7 @@ impl BrokerProcess {
             metadata: &paths[0],
         };
         let cluster = "a-cluster".to_owned();
-        let random = self.bytes();
-        let taken = open_directories(&*self.disk, configured, self.id, cluster, &*random);
+        let taken = open_directories(&*self.disk, configured, self.id, cluster, &*self.bytes());
         let taken = taken.unwrap().taken.pop().unwrap();
         let pace = Arc::clone(&self.random);
         let pace = Arc::new(move || Duration::from_millis(pace.lock().unwrap().below(3)));
@@ -300,6 +299,7 @@ impl BrokerProcess {
                 write_back_bytes: 1 << 20,
                 cached_bytes: None,
                 free_bytes_min: None,
+                journal_bytes: 0,
                 truncated: TruncatedRetention {
                     ms: 60_000,
                     bytes: None,

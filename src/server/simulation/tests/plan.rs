@@ -86,6 +86,9 @@ const UNUSUAL: &[Setting] = &[
     ("max.connections", "96"),
 ];
 
+/// No journal, two that are often full, and one that lasts for seconds.
+const JOURNAL_BYTES: &[&str] = &["0", "16384", "131072", "1048576"];
+
 /// Which nodes a trial has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Layout {
@@ -168,6 +171,8 @@ pub(super) struct Plan {
     workloads: Vec<Workload>,
     /// Whether each write is flushed before it is acknowledged.
     pub(super) flushes: bool,
+    /// `milena.journal.bytes`.
+    journal_bytes: &'static str,
     replication_factor: &'static str,
     has_racks: bool,
     /// Whether the request memory holds only a few small requests.
@@ -243,6 +248,21 @@ impl Plan {
         plan
     }
 
+    /// A plan for a broker or a cluster that has a journal and often loses power.
+    pub(super) fn for_journal(simulation: &Simulation) -> Plan {
+        let mut plan = if simulation.below(2) == 0 {
+            Plan::for_single_broker(simulation)
+        } else {
+            Plan::for_cluster(simulation)
+        };
+        plan.flushes = true;
+        plan.journal_bytes = choose(simulation, &JOURNAL_BYTES[1..]);
+        plan.metadata_history = 0;
+        plan.faults.retain(|fault| *fault != Fault::ReplaceDisk);
+        plan.faults.extend([Fault::PowerLoss; 3]);
+        plan
+    }
+
     /// A plan without other faults, which damages one disk after the other.
     pub(super) fn for_damage(simulation: &Simulation) -> Plan {
         use Workload::{
@@ -297,6 +317,7 @@ impl Plan {
             points: subset(simulation, Point::ALL, 2),
             workloads: Vec::new(),
             flushes: simulation.below(2) == 0,
+            journal_bytes: choose(simulation, JOURNAL_BYTES),
             replication_factor: choose(simulation, &["2", "3"]),
             has_racks: simulation.below(3) == 0,
             has_tiny_pools: simulation.below(2) == 0,
@@ -363,6 +384,7 @@ impl Plan {
         let flush = self.flushes.then_some(("log.flush.interval.messages", "1"));
         let unusual = &self.unusual[id % self.unusual.len()];
         let mut settings: Vec<(&str, &str)> = unusual.iter().copied().chain(flush).collect();
+        settings.push(("milena.journal.bytes", self.journal_bytes));
         let is_overridden = |key| unusual.iter().any(|(unusual, _)| *unusual == key);
         settings.extend(COMMON.iter().filter(|(key, _)| !is_overridden(*key)));
         if self.has_one_directory == Some(id) {

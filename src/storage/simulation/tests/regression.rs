@@ -15,6 +15,7 @@ const SETTINGS: LogSettings = LogSettings {
     index_bytes_max: 10_000,
     retention_ms: None,
     retention_bytes: None,
+    journal_bytes: 0,
 };
 
 fn assert_passes(disk: u64, settings: LogSettings, steps: &[Step]) {
@@ -292,4 +293,9 @@ fn truncation_that_a_crash_interrupted_is_not_undone_by_a_power_loss() {
         ]);
         assert_passes(disk, SETTINGS, &steps);
     }
+}
+
+#[test]
+fn an_epoch_checkpoint_beyond_the_log_does_not_return_after_a_second_power_loss() {
+    assert_eq!(run(&script(2200), InjectedBug::Nothing), Ok(()));
 }

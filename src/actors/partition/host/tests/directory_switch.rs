@@ -64,6 +64,7 @@ fn other_with(disk: &Arc<dyn Disk>, checkpoints: Checkpoints) -> (Arc<LogDir>, M
             write_back_bytes: 1 << 20,
             cached_bytes: None,
             free_bytes_min: None,
+            journal_bytes: 0,
             truncated: TruncatedRetention {
                 ms: 60_000,
                 bytes: None,

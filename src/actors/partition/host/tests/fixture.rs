@@ -56,6 +56,7 @@ const LIMITS: LogDirLimits = LogDirLimits {
     write_back_bytes: 1 << 20,
     cached_bytes: None,
     free_bytes_min: None,
+    journal_bytes: 0,
     truncated: TruncatedRetention {
         ms: 60_000,
         bytes: None,
