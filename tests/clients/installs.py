@@ -350,6 +350,10 @@ def healing() -> tuple[list[str], dict[str, str]]:
     return with_volumes("healing")
 
 
+def power() -> tuple[list[str], dict[str, str]]:
+    return with_volumes("power")
+
+
 def slowness() -> tuple[list[str], dict[str, str]]:
     debian("strace")
     return script("slowness")()
@@ -462,6 +466,7 @@ SUITES = {
     "recovery": script("recovery"),
     "runbooks": lambda: with_volumes("runbooks"),
     "healing": healing,
+    "power": power,
     "slowness": slowness,
     "hold": script("hold"),
     "access": script("access"),

@@ -3,14 +3,14 @@ import itertools
 import os
 import pathlib
 import threading
-from collections.abc import Callable
 
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 
 import harness
-from checks import check, equal, finish, true
+from checks import check, equal, finish, has, true
 from harness import wait_for_value, wait_until
 from operator_tools import HEALTH, WAIT, milena, milena_json
+from retriable import retried
 
 OLD = os.environ["PREVIOUS_BIN"]
 NEW = str(harness.milena_binary())
@@ -29,16 +29,6 @@ class Node(harness.Milena):
 
     def command(self) -> list[object]:
         return [self.binary, *super().command()[1:]]
-
-
-def retried(call: Callable[[], object]) -> None:
-    while True:
-        try:
-            call()
-            return
-        except KafkaException as error:
-            if not error.args[0].retriable():
-                raise
 
 
 def write() -> None:
@@ -105,7 +95,7 @@ ALL = cluster.addresses
 cluster.start()
 cluster.wait_until_formed()
 milena(ALL, "topics", "create", "events", "--partitions", len(PARTITIONS), "--config=remote.storage.enable=true",
-       "--config=segment.bytes=1048576", "--config=local.retention.bytes=1")
+       "--config=segment.bytes=1048576", "--config=local.retention.bytes=1", "--config=flush.messages=1")
 milena(ALL, "configs", "--alter", "--group", "workers",
        "--add-config", "share.auto.offset.reset=earliest,share.isolation.level=read_committed")
 committed: list[str] = []
@@ -125,7 +115,7 @@ for step, (number, binary) in enumerate(STEPS, 1):
 with check("that continues at the highest feature levels"):
     rule = ("configs", "--alter", "--broker-defaults", "--add-config", "milena.topic.policy.partitions.max=100")
     true("milena.metadata.version=5" in milena(ALL, *rule, status=1).text, "a rule is refused without naming its level")
-    milena(ALL, "features", "upgrade", "--feature=milena.metadata.version=5", "--feature=share.version=2", "--feature=streams.version=1")
+    milena(ALL, "features", "upgrade", "--feature=milena.metadata.version=6", "--feature=share.version=2", "--feature=streams.version=1")
     await_progress()
 ending.set()
 writer.join(120)
@@ -153,4 +143,26 @@ with check("the share group has received exactly those records, and none after i
 print(f"{len(stored)} records")
 worker.kill()
 cluster.kill()
+
+with check("the previous release refuses a directory with a journal, and opens it after a clean shutdown"):
+    node = Node("single", ["log.flush.interval.messages=1"])
+    node.start()
+    milena(node.bootstrap, "topics", "create", "orders", "--partitions", 20)
+    node.stop()
+    node.binary = NEW
+    node.start()
+    milena(node.bootstrap, "perf", "produce", "--topic", "orders", "--num-records", 20_000, "--record-size", 100,
+           "--key-distribution", "range", "--record-key-range", 1000)
+    node.kill()
+    node.binary = OLD
+    node.spawn()
+    true(node.wait_for_exit() != 0, "the previous release has exited with status 0")
+    has(node.output(), "start Milena 0.3 or later once and stop it cleanly")
+    node.binary = NEW
+    node.start()
+    node.stop()
+    node.binary = OLD
+    node.start()
+    equal(len(milena(node.bootstrap, "consume", "orders", "--from-beginning", "--until-end", "--format=%o ").stdout.split()), 20_000)
+    node.kill()
 finish()

@@ -1,9 +1,11 @@
-"""Clusters on small, real file systems, and ways to fill them."""
+"""Clusters on small, real file systems, and ways to fill them or cut their power."""
 import contextlib
+import fcntl
 import itertools
 import os
 import pathlib
 import shutil
+import struct
 import threading
 from collections.abc import Iterator
 
@@ -17,6 +19,8 @@ MIB = 1 << 20
 SIZES = {"ext4": 100 * MIB, "xfs": 300 * MIB}
 OPTIONS = {"ext4": ["-m", "0", "-b", "4096", "-N", "4000"], "xfs": ["-i", "maxpct=1"]}
 FREE_BYTES = 70 * MIB
+# The ioctl with which ext4 and XFS stop all I/O at once, and its flag to write neither data nor their own journal first.
+SHUTDOWN = (0x8004587D, struct.pack("I", 2))
 
 
 @contextlib.contextmanager
@@ -36,15 +40,31 @@ def volume(kind: str, path: pathlib.Path) -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def small_cluster(name: str, kind: str, count: int = 3) -> Iterator[Site]:
+def small_cluster(name: str, kind: str, count: int = 3, settings: dict[str, str] | None = None) -> Iterator[Site]:
     """Each node has a volume, on which `data` is its only directory."""
     with contextlib.ExitStack() as stack:
         for number in range(1, count + 1):
             stack.enter_context(volume(kind, pathlib.Path(f"{name}-{kind}-{number}").absolute()))
-        single = {"default.replication.factor": "1", "min.insync.replicas": "1"}
-        site = Site(f"{name}-{kind}", ["broker,controller"] * count, single if count == 1 else {}, disks=("data",))
+        single = {"default.replication.factor": "1", "min.insync.replicas": "1"} if count == 1 else {}
+        site = Site(f"{name}-{kind}", ["broker,controller"] * count, {**single, **(settings or {})}, disks=("data",))
         stack.callback(site.end)
         yield site
+
+
+def cut_power(*nodes: harness.Node) -> None:
+    """End the nodes at the same moment, drop the unflushed pages of their volumes, and mount those again."""
+    for node in nodes:
+        node.pause()
+    for node in nodes:
+        descriptor = os.open(node.data_dir, os.O_RDONLY)
+        fcntl.ioctl(descriptor, *SHUTDOWN)
+        os.close(descriptor)
+    for node in nodes:
+        node.kill()
+        harness.run("umount", node.data_dir)
+        harness.run("mount", "-o", "loop", node.data_dir.with_suffix(".image"), node.data_dir)
+        # The machine would have a new boot id.
+        (node.data_dir / "data/milena-boot-id").unlink(missing_ok=True)
 
 
 def bootstrap(site: Site) -> str:
