@@ -14,6 +14,7 @@ use crate::client_properties::read_file;
 use crate::dump_records::BATCH_BYTES_MAX;
 use milena_client::internal_records::{Decoded, Fields, InternalTopic};
 use milena_storage::disk::{Disk, SystemDisk};
+use milena_storage::journal::JOURNAL_FILE;
 use milena_storage::producer_state::decode_snapshot;
 use milena_storage::transaction_index::AbortedTransaction;
 use milena_storage::verify::{Weight, verify_partition};
@@ -83,10 +84,19 @@ pub(super) fn run(arguments: &DumpLogArguments) -> ExitCode {
             arguments.dump(path)
         };
         if let Err(message) = dumped {
-            status = fail(&message);
+            status = fail(&format!("{message}{}", journal_hint(path)));
         }
     }
     status
+}
+
+/// After a power loss, a segment can look damaged until its journal has been replayed.
+fn journal_hint(segment: &Path) -> &'static str {
+    let journal = segment.with_file_name("..").join(JOURNAL_FILE);
+    if segment.exists() && journal.exists() {
+        return "; if the broker has crashed, its next start may restore this file from the journal";
+    }
+    ""
 }
 
 impl DumpLogArguments {

@@ -13,6 +13,7 @@ mod entry;
 mod link;
 mod overlay;
 mod replay;
+mod targets;
 
 use std::collections::BTreeMap;
 use std::io::IoSlice;
@@ -38,6 +39,7 @@ pub const FLUSHED_TOGETHER_MIN: usize = 64;
 /// Each write starts a new page, so that it never reads or tears the entries before it.
 const PAGE_BYTES: u64 = 4096;
 const WRITE_BYTES_MAX: u64 = 1 << 20;
+const CONSEQUENCE: &str = "if the machine has lost power, recent records may be missing";
 
 /// The segments that have entries, by journal id and base offset.
 type Segments = BTreeMap<(u64, Offset), Arc<Link>>;
@@ -116,7 +118,7 @@ impl Journal {
         self.buffer.clear();
         let mut results = Vec::with_capacity(jobs.len());
         for job in jobs {
-            let Some(tail) = job.tail() else {
+            let Some(tail) = job.tail().filter(|it| is_beside(it.file, &*self.file.file)) else {
                 results.push(None);
                 continue;
             };
@@ -219,6 +221,13 @@ fn flushes_together(disk: &dyn Disk, files: usize) -> bool {
     files >= FLUSHED_TOGETHER_MIN && disk.can_sync_all()
 }
 
+/// Whether a flush of the journal's file system includes the segment. A partition directory can be
+/// a mount point.
+fn is_beside(segment: &dyn DiskFile, journal: &dyn DiskFile) -> bool {
+    let device = |file: &dyn DiskFile| file.inode().map(|(device, _)| device);
+    device(segment) == device(journal)
+}
+
 /// Writes zeroes, so that later flushes need neither space nor an update of the inode.
 fn fill(file: &dyn DiskFile, length: u64) -> Result<(), StorageError> {
     let zeroes = vec![0; length.min(WRITE_BYTES_MAX) as usize];
@@ -226,17 +235,41 @@ fn fill(file: &dyn DiskFile, length: u64) -> Result<(), StorageError> {
         let step = (length - position).min(WRITE_BYTES_MAX) as usize;
         file.write_at(&[IoSlice::new(&zeroes[..step])], position)?;
     }
+    file.set_checksum(length);
     file.sync_data()?;
     // The kernel has cached these writes in large units, which make each small write slower.
     file.evict(0, length);
     Ok(())
 }
 
+/// Truncates the journal. The file's attribute has its length, so that other truncations are noticed.
+fn shorten(file: &dyn DiskFile, length: u64) -> Result<(), StorageError> {
+    file.set_checksum(length);
+    file.truncate(length)?;
+    file.sync_data()
+}
+
+/// Fails if another program has shortened the journal.
+fn check_length(file: &dyn DiskFile) -> Result<(), StorageError> {
+    let length = file.length()?;
+    match file.checksum() {
+        Some(expected) if length < expected => {
+            let detail = format!("it has {length} of {expected} bytes; {CONSEQUENCE}");
+            Err(StorageError::corrupt(file.path(), detail))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn missing_file(directory: &Path) -> StorageError {
+    let detail = format!("the file is missing; {CONSEQUENCE}");
+    StorageError::corrupt(&directory.join(JOURNAL_FILE), detail)
+}
+
 /// Removes a journal on which no segment depends. It is emptied first, because an earlier release
 /// may change the logs as soon as the mark is gone, and removing the mark needs space.
 fn remove(disk: &dyn Disk, directory: &Path, file: &dyn DiskFile) -> Result<(), StorageError> {
-    file.truncate(0)?;
-    file.sync_data()?;
+    shorten(file, 0)?;
     remove_empty(disk, directory)
 }
 

@@ -30,7 +30,7 @@ pub use names::{
 pub use owner::{Owner, find_use, read_owner};
 use serde::{Deserialize, Serialize};
 
-use self::meta_properties::{has_journal_mark, with_journal_mark};
+use self::meta_properties::{JOURNAL_VERSION, has_journal_mark, with_journal_mark};
 use super::StorageError;
 use super::checkpoint::{
     CLEANER_CHECKPOINT, HIGH_WATERMARK_CHECKPOINT, LOG_START_CHECKPOINT, RECOVERY_POINT_CHECKPOINT,
@@ -181,7 +181,7 @@ pub fn write_meta_properties(
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum JournalMark {
     Present,
-    /// An earlier release may have changed the logs, so no entry applies.
+    /// An earlier release may have changed the logs, so an entry could overwrite newer records.
     Absent,
     /// The file is missing. No release has run since, because it would have written one.
     Unknown,
@@ -195,6 +195,14 @@ pub(crate) fn journal_mark(disk: &dyn Disk, directory: &Path) -> Result<JournalM
     })
 }
 
+/// Returns the error for a journal that differs from the segments, in a directory without the mark.
+pub(crate) fn missing_journal_mark(directory: &Path) -> StorageError {
+    let detail = format!(
+        "milena-journal has records that the segments lack, but its line was removed from this file; if Kafka or an earlier release has run here since, delete milena-journal, and otherwise append the line `version={JOURNAL_VERSION}`"
+    );
+    StorageError::corrupt(&directory.join(META_PROPERTIES), detail)
+}
+
 /// Records durably whether the directory has a journal.
 pub(crate) fn mark_journal(
     disk: &dyn Disk,
@@ -202,6 +210,10 @@ pub(crate) fn mark_journal(
     is_marked: bool,
 ) -> Result<(), StorageError> {
     let path = directory.join(META_PROPERTIES);
+    if is_marked && disk.look(&path)?.is_some_and(|it| !it.is_file) {
+        let link = std::io::Error::other("it is a link");
+        return Err(StorageError::from_io("replace", &path, link));
+    }
     match read_meta_text(disk, directory)? {
         Some(text) if has_journal_mark(&text) != is_marked => {
             disk.write_file_atomically(&path, with_journal_mark(&text, is_marked).as_bytes())

@@ -42,6 +42,7 @@ struct Writer {
     journal: Option<Journal>,
     /// Whether the other half is being freed. It stays set if that has failed for good.
     is_writing_back: bool,
+    /// Whether no journal may be created any more.
     is_closed: bool,
 }
 
@@ -122,7 +123,8 @@ impl Device {
                 log::warn!(
                     "could not create a journal, so each log is flushed separately: {error}"
                 );
-                self.fail_if_device(&error);
+                // No record depends on these files, and a broken disk also fails the other flushes.
+                writer.is_closed = !error.is_passing();
             }
         }
     }

@@ -111,10 +111,21 @@ pub enum DirectoryRefused {
         metadata: PathBuf,
     },
     /// The directory cannot be read or written.
-    #[error(
-        "a log directory cannot be used: {0}; let the broker's user write there (in the container image, chown it to 1000), or change `log.dirs`"
-    )]
+    #[error("a log directory cannot be used: {0}{advice}", advice = advice_for(.0))]
     Storage(#[from] StorageError),
+}
+
+fn advice_for(error: &StorageError) -> &'static str {
+    match error {
+        StorageError::OutOfSpace { .. } => {
+            "; free a few MiB on its file system or enlarge that, but delete no file of the broker"
+        }
+        // The description has the advice.
+        StorageError::Corrupt { .. } => "",
+        _ => {
+            "; let the broker's user write there (in the container image, chown it to 1000), or change `log.dirs`"
+        }
+    }
 }
 
 /// The ownership information of all configured directories.

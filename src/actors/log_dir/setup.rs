@@ -16,7 +16,6 @@ use milena_storage::journal::{self, JOURNAL_FILE};
 use milena_storage::log_dir::{
     self, CleanShutdown, DirectoryRole, KnownDirectories, MetaProperties, Owner, QUORUM_DIRECTORY,
 };
-use milena_storage::reserve::Reserve;
 use milena_storage::{Checkpoints, StorageError, log_starts, unverified_starts};
 use milena_wire::CollectTree as _;
 use milena_wire::model::{BrokerId, ClusterId, DirectoryId, Timestamp, TopicPartition, Uuid};
@@ -307,7 +306,8 @@ impl Opener<'_> {
             let Some(lock) = self.locks.get(&path).map(Arc::clone) else {
                 continue;
             };
-            let id = replay_journal(self.disk, &path).and_then(|()| self.identify(&path, &owner));
+            let id = replay_journal(self.disk, &path, &self.locks)
+                .and_then(|()| self.identify(&path, &owner));
             let place = self.configured.log_dirs.iter().position(|dir| *dir == path);
             let Some(place) = place else {
                 // A metadata directory that is not a log directory.
@@ -357,13 +357,9 @@ impl Opener<'_> {
 }
 
 /// Restores the records that were durable only in the directory's journal.
-fn replay_journal(disk: &dyn Disk, path: &Path) -> Result<(), StorageError> {
-    let replayed = match journal::recover(disk, path) {
-        Err(error) if error.is_out_of_space() && Reserve::of_log_dir(path, 0).release(disk) => {
-            journal::recover(disk, path)
-        }
-        replayed => replayed,
-    };
+fn replay_journal(disk: &dyn Disk, path: &Path, locks: &Locks) -> Result<(), StorageError> {
+    let others = Vec::from_iter(locks.keys().filter(|it| *it != path).cloned());
+    let replayed = journal::recover(disk, path, &others);
     if replayed.as_ref().is_err_and(StorageError::is_of_device) {
         log_dir::forget_boot(disk, path);
     }
@@ -375,8 +371,8 @@ fn replay_journal(disk: &dyn Disk, path: &Path) -> Result<(), StorageError> {
             replay.segments
         ),
         Ok(None) => {}
-        Err(error) => log::error!(
-            "could not replay the journal of {path}: {error}; remove the cause and restart, but keep {JOURNAL_FILE}, which may have the only copy of recent records"
+        Err(_) => log::error!(
+            "could not replay the journal of {path}; its file {JOURNAL_FILE} may have the only copy of recent records"
         ),
     }
     replayed.map(drop)

@@ -80,15 +80,16 @@ fn decode(bytes: &[u8]) -> Option<(Entry<'_>, usize)> {
     Some((entry, whole.len()))
 }
 
-/// Passes each entry of a journal to `visit`, in the order of the file.
-pub(super) fn read_all(
+/// Passes each entry that ends after position `after` to `visit`, in the order of the file.
+pub(super) fn read_after(
     file: &dyn DiskFile,
+    after: u64,
     visit: &mut dyn FnMut(Entry<'_>) -> Result<(), StorageError>,
 ) -> Result<(), StorageError> {
     let length = file.length()?;
-    let step = length.min(WRITE_BYTES_MAX) as usize;
+    let mut position = after.saturating_sub(SIZE_MAX as u64);
+    let step = length.saturating_sub(position).min(WRITE_BYTES_MAX) as usize;
     let mut buffer = vec![0; step + SIZE_MAX];
-    let mut position = 0;
     while position < length {
         // An entry that starts in the first `step` bytes also ends in the buffer.
         let read = file.read_at(&mut buffer, position)?;
@@ -96,8 +97,10 @@ pub(super) fn read_all(
         while at < step {
             let rest = buffer.get(at..read).unwrap_or_default();
             if let Some((entry, size)) = decode(rest) {
-                visit(entry)?;
                 at += size;
+                if position + at as u64 > after {
+                    visit(entry)?;
+                }
             } else {
                 let next = rest.iter().skip(1).position(|byte| *byte == MAGIC[0]);
                 at = next.map_or(step, |skipped| step.min(at + 1 + skipped));

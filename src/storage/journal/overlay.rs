@@ -9,14 +9,14 @@ use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::JOURNAL_FILE;
-use super::replay::{Replay, for_each_current};
+use super::targets::Targets;
+use super::{JOURNAL_FILE, Replay, check_length, missing_file};
 use crate::StorageError;
 use crate::disk::{DirectoryEntry, Disk, DiskFile, OpenMode, Space};
 use crate::log_dir::{self, JournalMark};
 
 /// The bytes that one segment lacks, by position. The ranges do not overlap.
-type Patches = BTreeMap<u64, Vec<u8>>;
+pub(super) type Patches = BTreeMap<u64, Vec<u8>>;
 
 /// A read-only [`Disk`] on which the segments of one log directory have the entries of its journal.
 #[derive(Debug)]
@@ -26,31 +26,34 @@ pub struct Overlay {
 }
 
 impl Overlay {
-    /// Reads the journal of `directory`. Returns `None` if the next start would replay none.
+    /// Reads the journal of `directory`, and passes its damage to `report`. Returns `None` if there
+    /// is no journal.
     ///
     /// # Errors
     /// Fails if the journal or a segment cannot be read.
-    pub fn read(disk: &Arc<dyn Disk>, directory: &Path) -> Result<Option<Overlay>, StorageError> {
+    pub fn read(
+        disk: &Arc<dyn Disk>,
+        directory: &Path,
+        report: &mut dyn FnMut(StorageError),
+    ) -> Result<Option<Overlay>, StorageError> {
+        // The caller reports a damaged `meta.properties`.
+        let mark = log_dir::journal_mark(&**disk, directory).unwrap_or(JournalMark::Unknown);
         let journal = match disk.open(&directory.join(JOURNAL_FILE), OpenMode::Read) {
-            Err(error) if error.is_not_found() => return Ok(None),
+            Err(error) if error.is_not_found() => {
+                if mark == JournalMark::Present {
+                    report(missing_file(directory));
+                }
+                return Ok(None);
+            }
             journal => journal?,
         };
-        // The caller reports a damaged `meta.properties`.
-        if log_dir::journal_mark(&**disk, directory).ok() == Some(JournalMark::Absent) {
-            return Ok(None);
+        let mut targets = Targets::new(&**disk, directory, &[]);
+        let patches = compare(&mut targets, &**disk, &*journal)?;
+        targets.damaged.extend(check_length(&*journal).err());
+        if mark == JournalMark::Absent && !patches.is_empty() {
+            report(log_dir::missing_journal_mark(directory));
         }
-        let mut patches: BTreeMap<PathBuf, Arc<Patches>> = BTreeMap::new();
-        let mut found = Vec::new();
-        for_each_current(&**disk, directory, &*journal, &mut |path, entry| {
-            found.resize(entry.bytes.len(), 0);
-            let segment = disk.open(&path, OpenMode::Read)?;
-            let read = segment.read_at(&mut found, entry.position)?;
-            if found[..read] != *entry.bytes {
-                let of_segment = Arc::make_mut(patches.entry(path).or_default());
-                of_segment.insert(entry.position, entry.bytes.to_vec());
-            }
-            Ok(())
-        })?;
+        targets.damaged.into_iter().for_each(report);
         let disk = Arc::clone(disk);
         Ok(Some(Overlay { disk, patches }))
     }
@@ -64,6 +67,27 @@ impl Overlay {
             segments: self.patches.len(),
         }
     }
+}
+
+/// Returns the entries of a journal that differ from their segments.
+pub(super) fn compare(
+    targets: &mut Targets<'_>,
+    disk: &dyn Disk,
+    journal: &dyn DiskFile,
+) -> Result<BTreeMap<PathBuf, Arc<Patches>>, StorageError> {
+    let mut patches: BTreeMap<PathBuf, Arc<Patches>> = BTreeMap::new();
+    let mut found = Vec::new();
+    targets.visit(journal, 0, &mut |path, entry| {
+        found.resize(entry.bytes.len(), 0);
+        let segment = disk.open(&path, OpenMode::Read)?;
+        let read = segment.read_at(&mut found, entry.position)?;
+        if found[..read] != *entry.bytes {
+            let of_segment = Arc::make_mut(patches.entry(path).or_default());
+            of_segment.insert(entry.position, entry.bytes.to_vec());
+        }
+        Ok(())
+    })?;
+    Ok(patches)
 }
 
 fn end_of(patches: &Patches) -> u64 {

@@ -74,11 +74,8 @@ impl Listing {
 }
 
 /// The metadata files of a partition directory.
-const SMALL_FILES: [&str; 3] = [
-    PARTITION_METADATA,
-    LEADER_EPOCH_CHECKPOINT,
-    OwnFile::JournalId.name(),
-];
+const SMALL_FILES: [&str; 2] = [PARTITION_METADATA, LEADER_EPOCH_CHECKPOINT];
+const JOURNAL_ID_FILE: &str = OwnFile::JournalId.name();
 
 /// Completes interrupted operations and lists the directory. Returns `None` if it does not exist.
 ///
@@ -95,9 +92,13 @@ pub(super) fn take(context: &RecoveryContext<'_>) -> Result<Option<Listing>, Sto
     } else {
         entries
     };
-    let before = strange.len();
-    strange.retain(|name| name != SEGMENT_TIMES_FILE);
-    let has_times = strange.len() < before;
+    let mut has = |file: &str| strange.extract_if(.., |name| name == file).count() > 0;
+    let has_times = has(SEGMENT_TIMES_FILE);
+    if has(JOURNAL_ID_FILE) {
+        // The log may come from a directory that is absent, and whose journal is replayed later.
+        let path = context.directory.join(JOURNAL_ID_FILE);
+        context.disk.remove_file_if_present(&path)?;
+    }
     let mut inventory = Inventory::new();
     let mut snapshots = Vec::new();
     for (name, entry) in &entries {
@@ -164,7 +165,7 @@ fn list(context: &RecoveryContext<'_>) -> Result<(Listed, Vec<String>), StorageE
 fn is_small_file(name: &str) -> bool {
     let whole = name.strip_suffix(".tmp").unwrap_or(name);
     SMALL_FILES.contains(&whole)
-        || (whole == SEGMENT_TIMES_FILE && whole != name)
+        || ([SEGMENT_TIMES_FILE, JOURNAL_ID_FILE].contains(&whole) && whole != name)
         || name.ends_with(SET_ASIDE_SUFFIX)
 }
 

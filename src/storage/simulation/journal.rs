@@ -40,7 +40,7 @@ impl TestJournal {
         if self.bytes == 0 {
             return Ok(());
         }
-        journal::recover(disk, Path::new(DIRECTORY)).map(drop)
+        journal::recover(disk, Path::new(DIRECTORY), &[]).map(drop)
     }
 
     /// Creates the journal. The run continues without one if that fails.

@@ -11,10 +11,7 @@ use crate::checkpoint::{
 };
 use crate::disk::Disk;
 use crate::journal::{JOURNAL_FILE, Overlay, Replay};
-use crate::log_dir::{
-    self, DirectoryRole, JournalMark, META_PROPERTIES, PartitionDirectory, QUORUM_DIRECTORY,
-    journal_mark,
-};
+use crate::log_dir::{self, DirectoryRole, META_PROPERTIES, PartitionDirectory, QUORUM_DIRECTORY};
 use crate::quorum_log::verify_file;
 use crate::scrub::read_damaged_ranges;
 use milena_wire::model::{Offset, TopicPartition};
@@ -46,14 +43,12 @@ pub fn with_journal(
     directory: &Path,
     report: FindingSink<'_>,
 ) -> Result<Arc<dyn Disk>, StorageError> {
-    let path = directory.join(JOURNAL_FILE);
-    let Some(overlay) = Overlay::read(&disk, directory)? else {
-        if !disk.exists(&path)?
-            && journal_mark(&*disk, directory).ok() == Some(JournalMark::Present)
-        {
-            let what = "the file is missing; after a power loss, the logs may lack recent records";
-            report(Finding::damage(&path, what));
-        }
+    let mut damages = Vec::new();
+    let overlay = Overlay::read(&disk, directory, &mut |error| damages.push(error))?;
+    for error in damages {
+        unless_corrupt::<()>(Err(error), report)?;
+    }
+    let Some(overlay) = overlay else {
         return Ok(disk);
     };
     let what = match overlay.missing() {
@@ -66,7 +61,7 @@ pub fn with_journal(
             "it has the only copy of {bytes} bytes in {segments} of the segments, which are verified as part of them; the broker restores them when it starts"
         ),
     };
-    report(Finding::note(&path, what));
+    report(Finding::note(&directory.join(JOURNAL_FILE), what));
     Ok(Arc::new(overlay))
 }
 

@@ -13,7 +13,7 @@ from checks import check, equal, finish, has, true
 from harness import Node, start, wait_until
 from retriable import retried
 from runbook import Site
-from volumes import SIZES, bootstrap, cut_power, small_cluster
+from volumes import SIZES, bootstrap, cut_power, small_cluster, take_bytes
 
 PARTITIONS = 80
 ROUNDS = 4
@@ -158,6 +158,17 @@ for kind, count in itertools.product(SIZES, (1, 3)):
             equal(list(node.data_dir.glob("data/milena-journal")), [], "the journal after a clean shutdown")
             true("journal" not in (node.data_dir / "data/meta.properties").read_text(), "the directory is still marked")
             has(verify(site, node, 0), "0 damaged places, 0 notes")
+
+for kind in SIZES:
+    with check(f"{kind}: the journal is replayed although another program has taken every byte"), loaded("full", kind, 1) as (site, load):
+        node, = site.nodes
+        load.await_progress()
+        cut_power(node)
+        take_bytes(node.data_dir)
+        node.start()
+        has(node.output(), "replayed the journal")
+        (node.data_dir / "ballast").unlink()
+        load.finish_and_verify()
 
 with check("a deleted journal is reported"), loaded("deleted", "ext4", 1) as (site, load):
     node, = site.nodes

@@ -78,7 +78,7 @@ impl Directory {
 
     fn assert_after_power_loss(self, expected: &[&str]) {
         self.disk.lose_power();
-        journal::recover(&self.disk, root()).unwrap().unwrap();
+        journal::recover(&self.disk, root(), &[]).unwrap().unwrap();
         self.disk.lose_power();
         for index in 0..self.logs.len() {
             assert_eq!(values(&self.disk, index), expected, "log {index}");
@@ -264,7 +264,7 @@ fn the_journal_keeps_the_records_of_a_failed_flush() {
         journal.close().unwrap_err();
         // The page cache still has the lost bytes, so a comparison would find nothing to replay.
         disk.end_process();
-        journal::recover(&disk, root()).unwrap();
+        journal::recover(&disk, root(), &[]).unwrap();
         disk.lose_power();
         assert_eq!(values(&disk, 0), ["first", "acknowledged"]);
     }
@@ -279,24 +279,68 @@ fn a_replay_can_be_interrupted_at_any_call() {
         let disk = directory.disk;
         disk.lose_power();
         disk.end_after(calls);
-        let is_complete = journal::recover(&disk, root()).is_ok();
+        let is_complete = journal::recover(&disk, root(), &[]).is_ok();
         assert!(is_complete || calls < 39);
         disk.lose_power();
-        journal::recover(&disk, root()).unwrap();
+        journal::recover(&disk, root(), &[]).unwrap();
         assert_eq!(values(&disk, 1), ["first", "second", "third"]);
     }
 }
 
 #[test]
-fn a_replay_on_a_full_disk_keeps_the_journal() {
-    let mut directory = Directory::new(1, 1, BYTES);
-    directory.write("second");
+fn a_replay_on_a_full_disk_uses_the_space_of_the_journal() {
+    for (seed, calls) in (0..).zip((0..400).step_by(7)) {
+        let mut directory = Directory::new(seed, 1, BYTES);
+        let value = "x".repeat(3000);
+        for _ in 0..40 {
+            assert_eq!(directory.write(&value), 1);
+        }
+        let disk = directory.disk;
+        keep_first_batch(&disk, 0);
+        disk.limit_space(Some(0));
+        disk.end_after(calls);
+        let is_complete = journal::recover(&disk, root(), &[]).is_ok();
+        assert!(is_complete || calls < 399);
+        disk.lose_power();
+        disk.repair();
+        journal::recover(&disk, root(), &[]).unwrap();
+        assert_eq!(values(&disk, 0).len(), 41);
+    }
+}
+
+#[test]
+fn a_replay_that_finds_no_space_keeps_the_journal() {
+    let mut directory = Directory::new(1, 1, journal::BYTES_MIN);
+    let value = "x".repeat(8000);
+    for _ in 0..2 {
+        assert_eq!(directory.write(&value), 1);
+    }
     keep_first_batch(&directory.disk, 0);
     directory.disk.limit_space(Some(10));
-    let error = journal::recover(&directory.disk, root()).unwrap_err();
+    let error = journal::recover(&directory.disk, root(), &[]).unwrap_err();
     assert!(error.is_out_of_space());
     directory.disk.repair();
-    directory.assert_after_power_loss(&["first", "second"]);
+    directory.assert_after_power_loss(&["first", &value, &value]);
+}
+
+#[test]
+fn entries_follow_a_log_that_was_moved_by_hand_unless_it_was_opened_since() {
+    for (is_opened, expected) in [(false, 2), (true, 1)] {
+        let mut directory = Directory::new(1, 1, BYTES);
+        directory.write("second");
+        let disk = directory.disk;
+        keep_first_batch(&disk, 0);
+        if is_opened {
+            open_log(&disk, 0, 0);
+        }
+        let earlier = Path::new("/earlier");
+        disk.create_dir_all(earlier).unwrap();
+        let bytes = &disk.files()[&root().join(JOURNAL_FILE)];
+        disk.write_file_atomically(&earlier.join(JOURNAL_FILE), bytes)
+            .unwrap();
+        journal::recover(&disk, earlier, &[root().to_owned()]).unwrap();
+        assert_eq!(values(&disk, 0).len(), expected);
+    }
 }
 
 #[test]
@@ -307,7 +351,13 @@ fn damage_to_an_entry_affects_no_other_one() {
         let disk = directory.disk;
         disk.flip_bit(&root().join(JOURNAL_FILE), position, position as u8);
         (0..2).for_each(|index| keep_first_batch(&disk, index));
-        assert_eq!(journal::recover(&disk, root()).unwrap().unwrap().entries, 1);
+        assert_eq!(
+            journal::recover(&disk, root(), &[])
+                .unwrap()
+                .unwrap()
+                .entries,
+            1
+        );
         assert_eq!(values(&disk, 0), ["first"]);
         assert_eq!(values(&disk, 1), ["first", "second"]);
     }
@@ -320,7 +370,9 @@ fn entries_are_found_across_the_reads_of_a_large_journal() {
     for _ in 0..10 {
         assert_eq!(directory.write(&value), 3);
     }
-    let replay = journal::recover(&directory.disk, root()).unwrap().unwrap();
+    let replay = journal::recover(&directory.disk, root(), &[])
+        .unwrap()
+        .unwrap();
     assert_eq!((replay.entries, replay.segments), (30, 3));
 }
 
@@ -344,19 +396,47 @@ fn closing_removes_the_journal_and_its_mark() {
 }
 
 #[test]
-fn a_journal_is_replayed_unless_an_earlier_release_could_have_run() {
-    for (properties, expected) in [(None, 2), (Some("version=1\ncluster.id=c\nnode.id=1\n"), 1)] {
+fn a_journal_without_its_mark_is_neither_replayed_nor_removed() {
+    let mut directory = Directory::new(1, 1, BYTES);
+    directory.write("second");
+    let disk = directory.disk.clone();
+    keep_first_batch(&disk, 0);
+    let path = root().join(META_PROPERTIES);
+    let unmarked = b"version=1\ncluster.id=c\nnode.id=1\n";
+    disk.write_file_atomically(&path, unmarked).unwrap();
+    let before = disk.files();
+    let error = journal::recover(&disk, root(), &[]).unwrap_err();
+    assert!(
+        error
+            .to_string()
+            .contains("append the line `version=1 with")
+    );
+    assert_eq!(disk.files(), before);
+    assert_eq!(damaged_files(&disk), std::slice::from_ref(&path));
+    // Any release that runs without this file writes a new one.
+    disk.remove_file(&path).unwrap();
+    disk.sync_dir(root()).unwrap();
+    directory.assert_after_power_loss(&["first", "second"]);
+}
+
+fn damaged_files(disk: &SeededDisk) -> Vec<PathBuf> {
+    let mut findings = Vec::new();
+    with_journal(Arc::new(disk.clone()), root(), &mut |it| findings.push(it)).unwrap();
+    findings.retain(|it| it.weight == Weight::Damage);
+    findings.into_iter().map(|it| it.path).collect()
+}
+
+#[test]
+fn verification_reports_a_shortened_journal_and_a_damaged_id() {
+    for path in [
+        root().join(JOURNAL_FILE),
+        log_path(0).join("milena-journal-id"),
+    ] {
         let mut directory = Directory::new(1, 1, BYTES);
         directory.write("second");
-        let disk = directory.disk;
-        keep_first_batch(&disk, 0);
-        let path = root().join(META_PROPERTIES);
-        disk.remove_file(&path).unwrap();
-        if let Some(text) = properties {
-            disk.write_file_atomically(&path, text.as_bytes()).unwrap();
-        }
-        journal::recover(&disk, root()).unwrap();
-        assert_eq!(values(&disk, 0).len(), expected);
+        let file = directory.disk.open(&path, OpenMode::Write).unwrap();
+        file.truncate(0).unwrap();
+        assert_eq!(damaged_files(&directory.disk), [path]);
     }
 }
 
