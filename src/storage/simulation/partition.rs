@@ -455,9 +455,9 @@ impl TestLog {
     }
 
     /// Makes the model expect what an operation has flushed by itself, in order to leave the journal.
-    pub(super) fn adopt_recovery_point(&mut self) {
+    pub(super) fn adopt_recovery_point(&mut self, journal: &TestJournal) {
         let point = self.log.as_ref().map(|log| log.recovery_point().0);
-        if let Some(point) = point.filter(|point| *point > self.model.start) {
+        if let Some(point) = point.filter(|point| journal.is_open() && *point > self.model.start) {
             self.model.flushed = self.model.flushed.max(point);
         }
     }

@@ -262,6 +262,7 @@ impl World {
                     - partition.model.at_share(share, partition.model.end)
                     + partition.model.start;
                 partition.truncate(offset, now, disk)?;
+                partition.adopt_recovery_point(&self.journal);
                 self.checkpoint_cut(log);
             }
             Step::TruncateFully { log, ahead } => {
@@ -283,7 +284,9 @@ impl World {
                     .raise_high_watermark(partition.model.at_share(share, partition.model.end));
             }
             Step::ApplyRetention { log } => {
-                self.partitions[index(log)].apply_retention(now, disk)?
+                let partition = &mut self.partitions[index(log)];
+                partition.apply_retention(now, disk)?;
+                partition.adopt_recovery_point(&self.journal);
             }
             Step::Unlink { log } => self.partitions[index(log)].unlink(disk),
             Step::NextEpoch { log } => self.partitions[index(log)].next_epoch(),
@@ -291,11 +294,6 @@ impl World {
             Step::Hold { log, share, bytes } => self.hold(index(log), share, bytes)?,
             Step::Replay { log } => self.replay(index(log))?,
             _ => {}
-        }
-        if let Step::Truncate { log, .. } | Step::ApplyRetention { log } = *step
-            && self.journal.is_open()
-        {
-            self.partitions[index(log)].adopt_recovery_point();
         }
         Ok(())
     }
