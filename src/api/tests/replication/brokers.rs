@@ -337,7 +337,7 @@ impl BrokerProcess {
                 panics.fetch_add(1, Ordering::Relaxed);
             }),
             metrics: Default::default(),
-            random,
+            random: self.bytes(),
         };
         let latest = Arc::clone(&opening.latest_image);
         let controller = ToController(Rc::clone(&self.controller)).start();
