@@ -23,12 +23,9 @@ pub(super) fn reconcile(
     owned: Option<&Tasks>,
 ) -> Result<Option<CurrentValue>, GroupError> {
     let current = state.current(id);
-    let may_own_any = |tasks: &TaskEpochs| {
-        !tasks.is_empty() && owned.is_none_or(|owned| tasks.keys().any(|it| owned.contains(it)))
-    };
     let epoch = match current.state {
         _ if state.is_reconciled(id) => return Ok(None),
-        MemberState::UnrevokedPartitions if may_own_any(&current.pending_revocation) => {
+        MemberState::UnrevokedPartitions if awaits_revocation(current, owned) => {
             return Ok(None);
         }
         MemberState::UnrevokedPartitions => current.epoch.saturating_add(1),
@@ -60,7 +57,7 @@ pub(super) fn reconcile(
         assigned: kept,
         pending_revocation: revoked,
     };
-    if !may_own_any(&next.pending_revocation) {
+    if !awaits_revocation(&next, owned) {
         next.pending_revocation.clear();
         assign_released(state, id, &mut next);
     }
@@ -68,6 +65,19 @@ pub(super) fn reconcile(
         && (next.state, next.epoch) == (current.state, current.epoch)
         && next.assigned == current.assigned;
     Ok((!is_waiting).then_some(next))
+}
+
+/// Whether a member may still run a task that it must revoke. A member that has missed the
+/// promotion of that task reports its standby instead.
+fn awaits_revocation(member: &CurrentValue, owned: Option<&Tasks>) -> bool {
+    let is_owned = |task: &Task| {
+        let standby = with_role(task, Role::Standby);
+        owned.is_none_or(|owned| {
+            owned.contains(task)
+                || owned.contains(&standby) && !member.assigned.contains_key(&standby)
+        })
+    };
+    member.pending_revocation.keys().any(is_owned)
 }
 
 /// Advances a member to the target epoch, and adds the tasks of its target that are available.

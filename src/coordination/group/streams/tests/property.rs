@@ -87,6 +87,31 @@ fn tasks_are_exclusive_under_faults_and_the_group_converges_afterwards() {
 }
 
 #[test]
+fn a_member_that_missed_a_promotion_releases_the_task_only_with_its_standby() {
+    // The assignor decides which thread has the standby, so both take turns to leave.
+    for (leaver, newcomer) in [(1, "a2"), (0, "b2")] {
+        let mut harness = harness(config(1), 1);
+        let mut threads = vec![Thread::new("a"), Thread::new("b")];
+        for index in (0..2).cycle().take(10) {
+            beat(&mut harness, &mut threads[index], false);
+        }
+        let mut leave = threads.remove(leaver).request();
+        leave.member_epoch = -1;
+        send(&mut harness, leave).unwrap();
+        beat(&mut harness, &mut threads[0], true);
+
+        threads.push(Thread::new(newcomer));
+        beat(&mut harness, &mut threads[1], false);
+        beat(&mut harness, &mut threads[0], true);
+        for index in (0..2).cycle().skip(1).take(8) {
+            beat(&mut harness, &mut threads[index], false);
+            assert_exclusive(&threads);
+        }
+        assert_eq!(describe(&mut harness).state, "Stable");
+    }
+}
+
+#[test]
 fn a_task_that_changes_its_role_is_never_absent_from_its_member() {
     let mut role_changes = 0;
     for seed in 0..20 {
