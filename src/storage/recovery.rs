@@ -197,7 +197,10 @@ fn load_epochs(context: &RecoveryContext<'_>) -> Result<(LeaderEpochs, bool), St
         }
         Ok(None) => Ok((LeaderEpochs::default(), false)),
         Err(StorageError::Corrupt { detail, .. }) => {
-            log::warn!("rebuilding the corrupt leader epoch checkpoint from the log: {detail}");
+            log::warn!(
+                "{}: rebuilding the leader epoch checkpoint from the log, because it is incomplete or damaged: {detail}",
+                context.directory.display()
+            );
             Ok((LeaderEpochs::default(), false))
         }
         Err(error) => Err(error),

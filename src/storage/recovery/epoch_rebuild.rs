@@ -152,8 +152,8 @@ fn read_segment(
             }
             Ok(None) => return Ok(()),
             // Stop here. The first read that reaches the damage reports it.
-            Err(StorageError::Corrupt { detail, .. }) => {
-                log::warn!("segment {} is damaged: {detail}", segment.base_offset);
+            Err(StorageError::Corrupt { path, detail }) => {
+                log::warn!("{} is damaged: {detail}", path.display());
                 return Ok(());
             }
             Err(error) => return Err(error),

@@ -274,7 +274,7 @@ fn write<const SIZE: usize, E: IndexEntry<SIZE>>(
         Err(error) if error.is_out_of_space() => {
             // A log must open on a full disk. A shorter offset index only makes reads slower, but
             // the last entry of a time index counts as the segment's largest timestamp.
-            log::warn!("cannot complete an index of segment {base_offset}: {error}");
+            log::warn!("cannot complete {}: {error}", file.path().display());
             let kept = if kind == FileKind::TimeIndex { 0 } else { same };
             file.truncate(kept as u64)?;
             file.sync_data()?;

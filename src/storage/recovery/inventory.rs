@@ -125,7 +125,10 @@ pub(super) fn take(context: &RecoveryContext<'_>) -> Result<Option<Listing>, Sto
             (FileKind::TransactionIndex, Some(_)) if entry.length == 0 => remove(context, name)?,
             (FileKind::TransactionIndex, Some(found)) => found.has_aborted = true,
             (FileKind::OffsetIndex | FileKind::TimeIndex | FileKind::TransactionIndex, None) => {
-                log::warn!("removing {name}, an index without its segment");
+                log::warn!(
+                    "{}: removing {name}, an index without its segment",
+                    context.directory.display()
+                );
                 remove(context, name)?;
             }
             _ => {}

@@ -181,7 +181,10 @@ impl Loader<'_> {
     }
 
     fn note_rebuilt(&mut self, base_offset: Offset) {
-        log::warn!("the indexes of segment {base_offset} are missing or damaged; rebuilding them");
+        log::warn!(
+            "{}: the indexes of segment {base_offset} are missing or damaged; rebuilding them",
+            self.context.directory.display()
+        );
         self.report.indexes_rebuilt += 1;
     }
 
@@ -475,7 +478,10 @@ impl Loader<'_> {
         why: &str,
     ) -> Result<(), StorageError> {
         let bytes = length - size;
-        log::warn!("truncating {bytes} bytes at position {size} of segment {base_offset}: {why}");
+        log::warn!(
+            "{}: truncating {bytes} bytes at position {size} of segment {base_offset}: {why}",
+            self.context.directory.display()
+        );
         if bytes == TRUNCATION_MARK_BYTES {
             log.sync_data()?;
         }
