@@ -43,6 +43,9 @@ const DELETION_KEYS: [&str; 5] = [
     "retention.bytes",
     "retention.ms",
 ];
+/// The prefix of the keys whose defaults are copied only if they are lower than the local value,
+/// because a cluster that flushes must also flush the topics that it has taken over.
+const FLUSH_KEYS: &str = "flush.";
 
 /// The configuration of a source's topic, as far as this cluster can use it.
 #[derive(Default)]
@@ -116,8 +119,15 @@ impl CopiedConfig {
             if *is_required {
                 return own.and_then(|it| it.get(*name)) != Some(value);
             }
-            let key = tables.topic.get(name);
-            key.is_some_and(|key| layers.topic_value(key).value.as_ref() != Some(value))
+            let Some(key) = tables.topic.get(name) else {
+                return false;
+            };
+            let local = layers.topic_value(key).value;
+            if name.starts_with(FLUSH_KEYS) {
+                let number = |text: &String| text.parse().unwrap_or(i64::MAX);
+                return number(value) < local.as_ref().map_or(i64::MAX, number);
+            }
+            local.as_ref() != Some(value)
         };
         let missing = self.values.iter().filter(is_missing);
         missing

@@ -215,6 +215,17 @@ with check("as in Redpanda: Fetch 11, unknown topic keys, and a control batch th
     equal(max(redpanda.fetch_versions), 11, "the version of Fetch")
     mirrors("--delete", "--mirror", "redpanda")
 
+with check("a source that does not flush leaves this cluster's flushing on, unless its topic says otherwise"):
+    defaults = ["configs", "-b", BOOTSTRAP, "--alter", "--broker-defaults"]
+    harness.milena(*defaults, "--add-config", "log.flush.interval.messages=1")
+    create_topic(secured.bootstrap, "flush-default")
+    create_topic(secured.bootstrap, "flush-own", "--config", "flush.messages=50")
+    start(config("flush", secured.bootstrap), "flush-.*")
+    for topic, expected in (("flush-default", 1), ("flush-own", 50)):
+        has(harness.milena("configs", "-b", BOOTSTRAP, "--describe", "--all", "--topic", topic).stdout, f" flush.messages={expected} ")
+    end("flush")
+    harness.milena(*defaults, "--delete-config", "log.flush.interval.messages")
+
 with check("ACLs and quotas are copied on request, and a throttled mirror shows its progress in the command, metrics and console"):
     create_topic(secured.bootstrap, "slow")
     write(secured.bootstrap, "slow", [os.urandom(10_000) for _ in range(300)], **{"batch.size": 20_000})
