@@ -3,9 +3,9 @@
 //! It is opened for each write, so that another program may rename or truncate it. Invariant: a
 //! failed write leaves no partial line.
 
-use std::fs::{self, OpenOptions};
+use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::PathBuf;
 
 /// The location and the limits of the file.
@@ -32,7 +32,12 @@ impl AuditFile {
             .mode(0o640)
             .open(&self.path)?;
         let before = file.metadata()?;
-        let written = file.write_all(lines.as_bytes());
+        let separator = if self.ends_within_line(&before) {
+            "\n"
+        } else {
+            ""
+        };
+        let written = file.write_all([separator, lines].concat().as_bytes());
         // A pipe or a terminal can be neither flushed nor truncated.
         if !before.is_file() {
             return written;
@@ -40,6 +45,16 @@ impl AuditFile {
         written.and_then(|()| file.sync_data()).inspect_err(|_| {
             let _ = file.set_len(before.len());
         })
+    }
+
+    /// Whether a power loss has torn the last line, which must not spoil the next one.
+    fn ends_within_line(&self, metadata: &fs::Metadata) -> bool {
+        let mut last = [0];
+        let mut read = |at| File::open(&self.path)?.read_exact_at(&mut last, at);
+        metadata.is_file()
+            && metadata.len() > 0
+            && read(metadata.len() - 1).is_ok()
+            && last != *b"\n"
     }
 
     /// Whether the file system has free space.
@@ -63,5 +78,24 @@ impl AuditFile {
             }
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_torn_line_is_ended_before_the_next_one() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = AuditFile {
+            path: directory.path().join("audit.log"),
+            bytes_max: 1000,
+            backups: 1,
+        };
+        fs::write(&file.path, "{\"torn").unwrap();
+        file.append("{}\n").unwrap();
+        file.append("{}\n").unwrap();
+        assert_eq!(fs::read_to_string(&file.path).unwrap(), "{\"torn\n{}\n{}\n");
     }
 }
