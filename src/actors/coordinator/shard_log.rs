@@ -335,6 +335,12 @@ impl ShardLog {
                 Some(Err(WriteError::Log(AppendError::Sequence(SequenceError::StaleEpoch {
                     ..
                 })))) => Err(AppendFailure::ProducerFenced),
+                // The directory reports that itself, and callers retry several times a second.
+                Some(Err(WriteError::Log(AppendError::Storage(error))))
+                    if error.is_out_of_space() =>
+                {
+                    Err(AppendFailure::Storage)
+                }
                 Some(Err(WriteError::Log(error))) => {
                     log::warn!(target: target, "{name}: cannot append coordinator records: {error}");
                     Err(AppendFailure::Storage)
