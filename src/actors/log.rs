@@ -331,7 +331,7 @@ impl LogActor {
         self.device.note_written();
         let end = appended.last_offset + 1;
         let flush_owed = unflushed_messages >= self.config.flush_messages
-            || self.flush.is_requested_by(&append.batch.bytes);
+            || self.flush.is_requested_by(&append.batch.header);
         self.written_to = true;
         let bytes = if appended.duplicate {
             0

@@ -115,6 +115,10 @@ impl From<JobFailure> for TieringError {
 }
 
 impl Tiering {
+    pub(crate) fn hold(&self) -> &DeletionHold {
+        &self.hold
+    }
+
     pub fn new(parts: TieringParts) -> Tiering {
         Tiering {
             tier: parts.tier,

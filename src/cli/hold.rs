@@ -41,7 +41,7 @@ pub(super) struct HoldArguments {
     /// Resume them, unless a decision is pending
     #[arg(long)]
     lift: bool,
-    /// Lift the hold although retention or compaction then deletes the listed topics' old records
+    /// Lift the hold although retention, compaction or a mirror then deletes the listed topics' old records
     #[arg(long, requires = "lift")]
     accept_retention: bool,
     /// Lift the hold despite all pending decisions. This can delete records
@@ -86,7 +86,8 @@ async fn set(session: &Session) -> Done {
 async fn lift(session: &Session, arguments: &HoldArguments) -> Done {
     session.name_cluster();
     let is_accepted = |it: &Problem| {
-        arguments.accept_retention && ["retention", "compaction"].contains(&it.subject.as_str())
+        arguments.accept_retention
+            && ["retention", "compaction", "mirror"].contains(&it.subject.as_str())
     };
     let may_lift = |health: &ClusterHealth| {
         health

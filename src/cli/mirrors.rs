@@ -310,7 +310,10 @@ impl Command<'_> {
             return Err(format!("the mirror {mirror} has no topic that matches {topics}").into());
         }
         let is_promoted = wait::is_promoted(&status);
+        let is_planned = action == Action::Promote;
         if action == Action::Stop && !is_promoted {
+            // They name the topics that were never created.
+            status.notes.iter().for_each(|it| self.session.note(it));
             let lag = report::lag(status.totals());
             self.confirm(&format!("The lag is {lag}. Stop copying permanently?"))?;
         }
@@ -318,7 +321,7 @@ impl Command<'_> {
         if action == Action::Stop || !is_promoted {
             self.session.admin.mirror(self.apply(action)).await?;
         }
-        let status = wait::for_promotion(self).await?;
+        let status = wait::for_promotion(self, is_planned).await?;
         self.session
             .print_result(&report::promotion(&status), &json!(status));
         Ok(())

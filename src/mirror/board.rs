@@ -8,6 +8,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use crate::status::{MirrorReport, Note};
+use milena_actors::deletion_hold::DeletionHold;
 use milena_actors::runtime::clock::Clock;
 use milena_replication::PartitionKey;
 use milena_wire::model::mirror::Progress;
@@ -25,6 +26,7 @@ pub(crate) type ConnectionId = u64;
 
 pub(crate) struct Board {
     clock: Clock,
+    hold: DeletionHold,
     state: Mutex<State>,
 }
 
@@ -52,6 +54,8 @@ struct Trend {
 #[derive(Default)]
 struct Connection {
     contact: Option<Moment>,
+    /// The wall-clock time of that contact, if the clock was right.
+    contact_time: Option<Timestamp>,
     error: Option<String>,
     /// Whether it waits for a throttle, and not for the source.
     is_throttled: bool,
@@ -92,7 +96,7 @@ impl Entry {
         }
         if let Some(contact) = self.contact.filter(|_| self.lag() == Some(0)) {
             self.advanced_at = self.advanced_at.max(contact);
-            self.complete_at = self.complete_at.max(Some(wall_at(contact, clock)));
+            self.complete_at = self.complete_at.max(connection.contact_time);
         }
     }
 }
@@ -121,10 +125,12 @@ impl State {
         let behind =
             |at: Timestamp| u64::try_from(clock.wall().0.saturating_sub(at.0)).unwrap_or(0);
         let is_stalled = entry.is_active && now.since(entry.advanced_at) >= STALLED_AFTER;
+        // A partition that is being promoted has no connection, and does not need the source.
+        let is_local_error = connection.is_none() && entry.error.is_some();
         let error = self
             .source_error
             .as_ref()
-            .filter(|_| lag.is_none())
+            .filter(|_| lag.is_none() && !is_local_error)
             .or(error);
         let unexplained = "its batches wait for the local disk or for in-sync replicas, or the source does not respond";
         Progress {
@@ -144,11 +150,17 @@ impl State {
 }
 
 impl Board {
-    pub(crate) fn new(clock: Clock) -> Board {
+    pub(crate) fn new(clock: Clock, hold: DeletionHold) -> Board {
         Board {
             clock,
+            hold,
             state: Mutex::default(),
         }
+    }
+
+    /// Returns the wall-clock time, unless the other brokers have not confirmed it.
+    pub(crate) fn confirmed_time(&self) -> Option<Timestamp> {
+        self.hold.confirmed_time(self.clock)
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -236,6 +248,7 @@ impl Board {
         if let Some(connection) = state.connections.get_mut(&id) {
             if error.is_none() {
                 connection.contact = Some(self.clock.now());
+                connection.contact_time = self.confirmed_time();
             }
             connection.error = error;
         }

@@ -8,13 +8,15 @@ use std::collections::BTreeMap;
 
 use futures_util::StreamExt as _;
 
-use crate::coordinator::topics::{NAME_TAKEN, Omissions, read_configs, replication_factor};
+use crate::coordinator::topics::{
+    CopiedConfig, NAME_TAKEN, Omissions, TOPICS_PER_REQUEST_MAX, read_configs, replication_factor,
+};
 use crate::coordinator::{has_members, list_groups};
 use crate::node::{Node, some_of};
 use crate::settings::{Settings, TOPIC_CONFIG};
 use crate::source::{Bound, SourceView, known_bounds};
 use crate::{MirrorError, Source, schemas};
-use milena_client::{ClientError, LogDirDescription};
+use milena_client::{ClientError, LogDirDescription, NewTopic};
 use milena_metadata::config_check::check_value;
 use milena_metadata::internal_topics::SCHEMAS;
 use milena_metadata::mirrors::Selection;
@@ -157,10 +159,12 @@ impl Checker<'_> {
 
     async fn topics(&mut self, topics: &[&str], view: &SourceView) -> Result<(), MirrorError> {
         let (mut tiered, mut large) = (Vec::new(), Vec::new());
+        let mut planned = Vec::new();
         for (name, config) in read_configs(self.node, self.source, topics).await? {
             match config {
                 Ok(config) => {
                     self.omitted.skip_keys(&name, &config);
+                    planned.extend(self.planned_topic(&name, &config, view));
                     let bytes_max = self.source.outside.response_bytes_max;
                     large.extend((config.batch_bytes_max() > bytes_max).then(|| name.clone()));
                     tiered.extend(config.is_tiered.then_some(name));
@@ -168,6 +172,7 @@ impl Checker<'_> {
                 Err(reason) => self.omitted.fail(&name, reason),
             }
         }
+        self.creation(planned).await;
         if !large.is_empty() {
             self.warn(format!(
                 "max.message.bytes of {} exceeds socket.request.max.bytes here, so a large batch would stall its partition",
@@ -211,6 +216,41 @@ impl Checker<'_> {
             .map(|it| it.leaders.len())
             .sum();
         Ok(())
+    }
+
+    fn planned_topic(
+        &self,
+        name: &str,
+        config: &CopiedConfig,
+        view: &SourceView,
+    ) -> Option<NewTopic> {
+        let image = self.node.image();
+        let source = view.topics.get(name)?;
+        let topic = NewTopic::new(name)
+            .partitions(i32::try_from(source.leaders.len()).ok()?)
+            .replication_factor(replication_factor(self.node, &image, self.source, source));
+        let values = config.changes(self.node, &image, name).into_iter();
+        Some(values.fold(topic, |topic, (key, value)| topic.config(key, value)))
+    }
+
+    /// Asks the controller whether it would create each topic, which its policy or a limit can prevent.
+    async fn creation(&mut self, topics: Vec<NewTopic>) {
+        for topics in topics.chunks(TOPICS_PER_REQUEST_MAX) {
+            let results = match self.node.admin.create_topics(topics.to_vec(), true).await {
+                Ok(results) => results,
+                Err(error) => {
+                    return self.warn(format!(
+                        "it is unknown whether the topics can be created here: {}",
+                        shown(error).up_to(300)
+                    ));
+                }
+            };
+            for (name, result) in results {
+                if let Err(error) = result {
+                    self.omitted.fail(&name, shown(error).up_to(300));
+                }
+            }
+        }
     }
 
     async fn size(&mut self, topics: &[&str], view: &SourceView) {

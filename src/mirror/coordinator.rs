@@ -91,20 +91,28 @@ impl Coordinator {
     ) {
         let mut images = self.node.parts.images.clone();
         let mut failing_since = None;
+        let mut known = Vec::new();
         loop {
             let image = Arc::clone(&images.borrow_and_update());
             let inputs = |image: &Image| (self.definition(image), image.mirrors.topics.size());
             let used = inputs(&image);
             let started = Instant::now();
-            let notes = step()
-                .await
-                .inspect(|_| failing_since = None)
-                .unwrap_or_else(|error| {
-                    vec![Note {
+            let mut notes = Vec::new();
+            match step().await {
+                Ok(found) => {
+                    failing_since = None;
+                    known = found;
+                }
+                // The problems of the last successful step have not been resolved.
+                Err(error) => {
+                    known.retain(|it: &Note| it.is_problem);
+                    notes.push(Note {
                         text: format!("{subject} are not followed, because {error}"),
                         is_problem: failing_since.get_or_insert(started).elapsed() >= STALLED_AFTER,
-                    }]
-                });
+                    });
+                }
+            }
+            notes.extend_from_slice(&known);
             board.set_notes(subject, notes);
             let busy = if failing_since.is_some() {
                 Duration::ZERO

@@ -10,6 +10,7 @@ use tokio::task::JoinHandle;
 use crate::source::CLIENT_DEFAULTS;
 use crate::{MirrorError, MirrorLink, Outside};
 use milena_actors::control_plane::ControllerRequest;
+use milena_actors::deletion_hold::DeletionHold;
 use milena_actors::partition::host::PartitionRouter;
 use milena_actors::runtime::panic_watch::OnPanic;
 use milena_actors::runtime::placement::Placement;
@@ -18,6 +19,7 @@ use milena_metadata::controller::{MirrorChange, Reply, Request};
 use milena_metadata::mirrors::require_mirrors;
 use milena_metadata::{ConfigTables, Image, Refusal};
 use milena_net::Network;
+use milena_telemetry::audit::AuditLog;
 use milena_telemetry::problems::Problems;
 use milena_wire::model::BrokerId;
 
@@ -37,7 +39,10 @@ pub struct Parts {
     pub router: PartitionRouter,
     /// The arbiters of the partition hosts, by host index.
     pub places: Vec<Placement>,
+    pub hold: DeletionHold,
     pub problems: Problems,
+    /// The audit log, and the principal of the mirrors in it.
+    pub audit: (AuditLog, String),
     pub on_panic: OnPanic,
     pub link: Arc<MirrorLink>,
 }

@@ -135,7 +135,8 @@ fn start(node: &Rc<Node>, name: &str, mirror: &Mirror) -> Running {
     let clock = node.parts.outside.clock;
     let mut boards = node.parts.link.boards();
     let board = boards.entry(name.to_owned());
-    let board = Arc::clone(board.or_insert_with(|| Arc::new(Board::new(clock))));
+    let new_board = || Arc::new(Board::new(clock, node.parts.hold.clone()));
+    let board = Arc::clone(board.or_insert_with(new_board));
     drop(boards);
     let source = open(node, &mirror.properties, Some(&mirror.source_cluster_id));
     let error = source.as_ref().err();

@@ -188,6 +188,7 @@ impl<U: Upstream> FetcherActor<U> {
             epoch: task.epoch,
             high_watermark,
             log_start_offset: log_start,
+            is_mirrored: false,
             slot: Slot::calling(move |reply| {
                 fetcher.do_send(Done {
                     task,

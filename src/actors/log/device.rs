@@ -87,6 +87,8 @@ pub struct Device {
     journal: SharedJournal,
     needs_space: watch::Sender<bool>,
     is_retention_requested: AtomicBool,
+    /// Whether a mirror has lacked space since the last periodic check.
+    has_refused_mirror: AtomicBool,
     checkpoints: AtomicU64,
 }
 
@@ -117,6 +119,7 @@ impl Device {
             full: Mutex::default(),
             is_full: AtomicBool::new(false),
             is_retention_requested: AtomicBool::new(false),
+            has_refused_mirror: AtomicBool::new(false),
             checkpoints: AtomicU64::new(0),
         }
     }
@@ -260,6 +263,19 @@ impl Device {
     /// Notes that another broker, which may follow logs of this directory, has a full disk.
     pub fn request_retention(&self) {
         self.is_retention_requested.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether a replica of a mirror may write `bytes`. If not, retention frees what it can.
+    pub(super) fn admits_mirror(&self, leads: bool, bytes: usize) -> bool {
+        let has_room = self.space.has_room_for_mirror(leads, bytes);
+        self.has_refused_mirror
+            .fetch_or(!has_room, Ordering::Relaxed);
+        has_room
+    }
+
+    /// Returns whether a mirror has lacked space since the last call.
+    pub(crate) fn take_mirror_refusal(&self) -> bool {
+        self.has_refused_mirror.swap(false, Ordering::Relaxed)
     }
 
     /// Measures the free space, and returns whether this or another broker needs some.

@@ -14,7 +14,7 @@ use super::{LogActor, Ownership};
 use milena_storage::journal::ENTRY_BYTES_MAX;
 use milena_storage::{Flushed, Log, StorageError};
 use milena_wire::model::{CONSUMER_OFFSETS, Offset, SHARE_GROUP_STATE};
-use milena_wire::record::batches;
+use milena_wire::record::BatchHeader;
 
 /// The delay before retrying a flush that hit the limit on open files.
 const FLUSH_RETRY: Duration = Duration::from_millis(100);
@@ -50,12 +50,14 @@ impl FlushState {
         }
     }
 
-    /// Whether a coordinator has marked one of these batches with [`FLUSH_SEQUENCE`].
-    pub(super) fn is_requested_by(&self, bytes: &[u8]) -> bool {
-        self.is_coordinator_log
-            && batches(bytes)
-                .flatten()
-                .any(|(header, _)| header.base_sequence == FLUSH_SEQUENCE)
+    /// Whether each replica must flush this batch, whatever the topic's flush policy. That applies to
+    /// one with [`FLUSH_SEQUENCE`], and to the control batch that ends a mirror's copy, because the
+    /// metadata then records the promotion for good.
+    pub(super) fn is_requested_by(&self, header: &BatchHeader) -> bool {
+        if header.is_control() {
+            return !header.is_transactional();
+        }
+        self.is_coordinator_log && header.base_sequence == FLUSH_SEQUENCE
     }
 }
 

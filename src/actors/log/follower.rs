@@ -200,6 +200,7 @@ impl Handler<Replicate> for LogActor {
             from,
             bytes,
             epoch,
+            is_mirrored,
             slot,
             ..
         } = replicate;
@@ -219,11 +220,13 @@ impl Handler<Replicate> for LogActor {
         let blocks = !self.device.keeps_up()
             || overlapping.is_some()
             || first.is_some_and(|first| self.makes_files_for(first, bytes.len()));
-        let is_flush_requested = self.flush.is_requested_by(&bytes);
+        let is_flush_requested = batches(&bytes)
+            .flatten()
+            .any(|(header, _)| self.flush.is_requested_by(&header));
         let device = Arc::clone(&self.device);
-        let is_mirrored = self.is_mirroring && !bytes.is_empty();
+        let leads = self.is_mirroring;
         let step = move |log: &mut Log| {
-            if is_mirrored && !device.space().has_room_for_mirror(bytes.len()) {
+            if is_mirrored && !bytes.is_empty() && !device.admits_mirror(leads, bytes.len()) {
                 return StepResult::Refused(NotFollowed::NoRoom, slot);
             }
             let start = log.log_end_offset();

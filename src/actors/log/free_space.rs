@@ -151,10 +151,15 @@ impl FreeSpace {
         Ok(level)
     }
 
-    /// Whether twice the floor remains after a mirror has written `bytes`.
-    pub(super) fn has_room_for_mirror(&self, bytes: usize) -> bool {
+    /// Whether a replica of a mirror may write `bytes`. A leader leaves twice the floor. A follower
+    /// leaves half a floor less, so that it can copy what an equal leader has accepted.
+    pub(super) fn has_room_for_mirror(&self, leads: bool, bytes: usize) -> bool {
+        let quarters = if leads { 8 } else { 6 };
         // The write itself reports a broken disk.
-        !self.has_floor() || self.measure().map_or(true, |it| it.leaves(8, bytes as u64))
+        !self.has_floor()
+            || self
+                .measure()
+                .map_or(true, |it| it.leaves(quarters, bytes as u64))
     }
 
     /// Fails like a full disk unless `writer` may write `bytes` now.

@@ -23,6 +23,7 @@ pub struct PartitionGauges {
     /// 0 is unknown, 1 is not due, and 2 is due.
     tier_retention: AtomicU8,
     is_being_replaced: AtomicBool,
+    is_behind_source_start: AtomicBool,
     gaps: UncheckedGaps,
     topic: Arc<TopicCounters>,
     /// Once the log has failed: the gauge that counts the partition as offline.
@@ -80,6 +81,15 @@ impl PartitionGauges {
     pub(crate) fn set_tier_retention_due(&self, is_due: Option<bool>) {
         let state = is_due.map_or(0, |is_due| 1 + u8::from(is_due));
         self.tier_retention.store(state, Ordering::Release);
+    }
+
+    /// Whether only the hold has kept a mirror's leader from deleting what its source has deleted.
+    pub fn is_behind_source_start(&self) -> bool {
+        self.is_behind_source_start.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_behind_source_start(&self, value: bool) {
+        self.is_behind_source_start.store(value, Ordering::Relaxed);
     }
 
     /// The counters that all partitions of the topic share.

@@ -112,6 +112,8 @@ pub struct Replicate {
     pub high_watermark: Offset,
     /// The leader's log start offset.
     pub log_start_offset: Offset,
+    /// Whether the batches belong to a mirror's copy. The partition sets it.
+    pub is_mirrored: bool,
     /// Receives the reply once the batches satisfy the topic's flush policy.
     pub slot: Slot<FollowerReply>,
 }

@@ -146,15 +146,17 @@ impl LogDirActor {
     }
 }
 
-/// Applies retention continuously while a disk is full, so that a lower limit takes effect at once.
+/// Applies retention continuously while a disk is full or stops a mirror, so that a lower limit
+/// takes effect at once.
 async fn relieve(dir: Arc<LogDir>, clock: Clock) {
     let mut until = clock.now();
     let mut trims_until = until;
     while !dir.device.is_offline() {
-        if Arc::clone(&dir.device).check_space(clock.now()).await {
+        let blocks_mirror = dir.device.take_mirror_refusal();
+        if Arc::clone(&dir.device).check_space(clock.now()).await || blocks_mirror {
             until = clock.now() + RELIEF_TIME;
         }
-        if dir.device.needs_space() {
+        if dir.device.needs_space() || blocks_mirror {
             trims_until = until;
         }
         let mut pause = SPACE_CHECK_INTERVAL;

@@ -54,10 +54,11 @@ impl Handler<ReadPosition> for PartitionActor {
 impl Handler<Replicate> for PartitionActor {
     type Result = ();
 
-    fn handle(&mut self, replicate: Replicate, ctx: &mut Context<Self>) {
+    fn handle(&mut self, mut replicate: Replicate, ctx: &mut Context<Self>) {
         if self.mirror.is_some() && !self.admits_copy(&replicate, ctx) {
             return replicate.refuse();
         }
+        replicate.is_mirrored = self.is_copy();
         self.partition.handle_leader_offsets(
             replicate.epoch,
             replicate.high_watermark,

@@ -21,6 +21,7 @@ use crate::log::messages::{
 };
 use crate::runtime::gather::{Slot, reply_to};
 use milena_metadata::mirrors::MirrorPartition;
+use milena_metadata::topic_policy::is_protected;
 use milena_replication::{Acks, AppendRefusal, Leadership, Role, Truncation};
 use milena_storage::LogReader;
 use milena_wire::model::mirror::{PartitionState, Realignment, TopicMode};
@@ -202,9 +203,23 @@ impl PartitionActor {
             self.handle(SkipEpoch(epoch), ctx);
             return false;
         }
-        self.partition
-            .handle_source_start(copy.log_start_offset, &mut self.effects);
+        let start = self.permitted_start(copy.log_start_offset);
+        self.partition.handle_source_start(start, &mut self.effects);
         true
+    }
+
+    /// Returns the offset below which the copy is deleted: the source's start, unless the topic is
+    /// protected or deletion is on hold.
+    fn permitted_start(&self, source_start: Offset) -> Offset {
+        let is_due = source_start > self.log_start_for(self.reader.log_start_offset())
+            && !is_protected(&self.latest_image.load(), &self.name.topic);
+        let is_held = is_due && self.tiering.hold().is_held();
+        self.gauges.set_behind_source_start(is_held);
+        if is_due && !is_held {
+            source_start
+        } else {
+            Offset::ZERO
+        }
     }
 
     /// Deletes the records that the source has deleted, as DeleteRecords does.

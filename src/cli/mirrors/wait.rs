@@ -94,11 +94,19 @@ pub(super) fn is_promoted(status: &MirrorStatus) -> bool {
 
 /// Returns the status once the topics are writable, and after the mirror's last topic also the
 /// schema registry.
-pub(super) async fn for_promotion(command: &Command<'_>) -> Result<MirrorStatus, Failure> {
+pub(super) async fn for_promotion(
+    command: &Command<'_>,
+    is_planned: bool,
+) -> Result<MirrorStatus, Failure> {
     let mut waiter = Waiter::new(command);
     let all_topics = Command {
         topics: super::ALL_TOPICS,
         ..*command
+    };
+    let alternative = if is_planned {
+        ", or cancel it with --resume"
+    } else {
+        ""
     };
     loop {
         let reason = match command.status().await {
@@ -112,7 +120,7 @@ pub(super) async fn for_promotion(command: &Command<'_>) -> Result<MirrorStatus,
         };
         waiter.wait(reason).await.map_err(|reason| {
             Failure::undecided(format!(
-                "{reason}. The promotion continues: repeat the command to wait for it, or cancel it with --resume."
+                "{reason}. The promotion continues: repeat the command to wait for it{alternative}."
             ))
         })?;
     }

@@ -19,6 +19,7 @@ use crate::status::Note;
 use milena_metadata::controller::MirrorChange;
 use milena_metadata::mirrors::{MirrorTopic, pattern};
 use milena_metadata::{Image, TopicImage};
+use milena_wire::model::health::{Kind, Severity};
 use milena_wire::model::mirror::{PartitionState, TopicMode};
 use milena_wire::model::{TopicPartition, shown};
 
@@ -42,6 +43,10 @@ enum Waiting {
     Transactions(String),
     #[error("{0} cannot follow the source; --describe says why")]
     Topics(String),
+    #[error(
+        "{0} is damaged here; unless a replica repairs it, delete the topic, which the mirror then copies again"
+    )]
+    Damage(String),
     #[error("the group {0} still consumes in the source, and has not reached the end")]
     Consumers(String),
     #[error("the offsets of the group {0} are not copied: {1}")]
@@ -126,6 +131,7 @@ impl Coordinator {
         {
             return Err(Waiting::Topics(shown(topic).to_string()));
         }
+        self.check_damage(&partitions).await?;
         self.copy_for_promotion(&ends).await?;
         self.check_topics(&image, &covered).await?;
         let last = bounds(&self.source.admin, &partitions, Bound::End).await;
@@ -146,6 +152,17 @@ impl Coordinator {
             shown(topics)
         );
         Ok(())
+    }
+
+    /// Requires that no leader of these partitions has known damage, which the source can still replace.
+    async fn check_damage(&self, partitions: &[TopicPartition]) -> Result<(), Waiting> {
+        let health = self.node.admin.cluster_health().await;
+        let problems = health.map_err(MirrorError::Local)?.problems.into_iter();
+        let mut damaged = problems
+            .filter(|it| it.kind == Kind::LogDamaged.name() && it.severity == Severity::Critical)
+            .flat_map(|it| it.partitions);
+        let covered = damaged.find(|name| partitions.iter().any(|it| it.to_string() == *name));
+        covered.map_or(Ok(()), |name| Err(Waiting::Damage(name)))
     }
 
     /// Requires that the source still has these topics, and no further partitions.

@@ -5,6 +5,8 @@
 
 use std::collections::BTreeMap;
 
+use serde_json::json;
+
 use super::{Coordinator, copying};
 use crate::node::{Node, some_of};
 use crate::settings::Settings;
@@ -17,11 +19,12 @@ use milena_metadata::controller::{MirrorChange, NewMirrorTopic, NewTopic};
 use milena_metadata::mirrors::Selection;
 use milena_metadata::{ConfigLayers, ConfigValues, EffectiveConfig, Image, ResourceKind};
 use milena_settings::key;
+use milena_telemetry::audit::{Event, EventType, Outcome};
 use milena_wire::CollectTree as _;
 use milena_wire::model::mirror::TopicMode;
 use milena_wire::model::{ErrorCode, LeaderEpoch, shown};
 
-const TOPICS_PER_REQUEST_MAX: usize = 100;
+pub(crate) const TOPICS_PER_REQUEST_MAX: usize = 100;
 /// A request of this size delays no heartbeat of the controller.
 const PARTITIONS_PER_REQUEST_MAX: usize = 1_000;
 
@@ -378,16 +381,31 @@ impl Coordinator {
             };
             for (NewMirrorTopic { topic, .. }, result) in batch.iter().zip(results) {
                 match result {
-                    Ok(()) => log::info!(
-                        "the mirror {} copies {} partitions of {}",
-                        self.mirror,
-                        topic.partitions,
-                        topic.name
-                    ),
+                    Ok(()) => self.report_created(topic),
                     Err(refusal) => omitted.fail(&topic.name, shown(refusal).up_to(300)),
                 }
             }
         }
         Ok(())
+    }
+
+    /// Logs a topic that was created, or that has got further partitions.
+    fn report_created(&self, topic: &NewTopic) {
+        let NewTopic {
+            name, partitions, ..
+        } = topic;
+        let mirror = &self.mirror;
+        log::info!("the mirror {mirror} copies {partitions} partitions of {name}");
+        let (audit, principal) = &self.node.parts.audit;
+        audit.record(&Event {
+            kind: EventType::Change,
+            principal: principal.clone(),
+            listener: "in-process".to_owned(),
+            request: "MirrorTopic".to_owned(),
+            resource: format!("Topic:{name}"),
+            outcome: Outcome::Success,
+            details: json!({ "mirror": mirror, "partitions": partitions }),
+            ..Event::default()
+        });
     }
 }

@@ -52,6 +52,8 @@ const FETCH_TIMEOUT: Duration = Duration::from_secs(60);
 const THROTTLE_MAX: Duration = Duration::from_secs(30);
 /// The oldest version with leader epochs and all compression types, and the newest.
 const VERSIONS: (i16, i16) = (10, 18);
+const UNCONFIRMED_CLOCK: &str =
+    "the check for missed tombstones waits until other brokers confirm this one's clock";
 
 /// A partition to fetch.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -471,14 +473,15 @@ impl Upstream for SourceFetcher {
         records.truncate(usable.bytes);
         let mut partitions = session.partitions.borrow_mut();
         let followed = partitions.get_mut(&task.key).ok_or(FollowError::Offline)?;
-        let now = session.clock().wall();
-        if followed
+        let now = session.board().confirmed_time();
+        let is_empty = followed
             .position
-            .is_some_and(|it| it.log_start == it.log_end)
-        {
+            .is_some_and(|it| it.log_start == it.log_end);
+        if let Some(now) = now.filter(|_| is_empty) {
             followed.empty_at = now;
         }
         if let Some(retention) = followed.target.delete_retention.filter(|_| usable.has_gap) {
+            let now = now.ok_or_else(|| FollowError::Source(UNCONFIRMED_CLOCK.to_owned()))?;
             let complete_at = session.board().note_complete(task.key, Timestamp::NONE);
             let started = followed.target.started.max(followed.empty_at);
             if may_miss_tombstones(

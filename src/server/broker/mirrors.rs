@@ -106,7 +106,12 @@ pub(super) fn start(
         controller: running.quorum.controller.downgrade(),
         router: running.router.clone(),
         places: running.threads.list(),
+        hold: running.disks.hold.clone(),
         problems: metrics.problems.clone(),
+        audit: (
+            running.guards.audit.log.clone(),
+            mirror_principal().to_string(),
+        ),
         on_panic: Arc::new(move |_| metrics.actor_panicked("mirror fetcher")),
         link: Arc::clone(&running.mirrors.link),
     };

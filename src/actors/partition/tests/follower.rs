@@ -67,6 +67,7 @@ fn replicate_from(
         epoch: LeaderEpoch(epoch),
         high_watermark: Offset(committed),
         log_start_offset: Offset(0),
+        is_mirrored: false,
         slot: slots.pop().unwrap(),
     };
     fixture.ask(1, replicate);

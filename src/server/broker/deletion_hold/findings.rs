@@ -17,6 +17,7 @@ pub(super) enum Finding {
     UnlistedStore,
     Retention,
     Compaction,
+    SourceDeletion,
     StrayRecords,
     UnknownObjects,
 }
@@ -47,6 +48,11 @@ impl Finding {
                 "compaction",
                 "once the hold is lifted, compaction keeps only the last record of each key in",
                 "check that cleanup.policy=compact is intended",
+            ],
+            Finding::SourceDeletion => [
+                "mirror",
+                "once the hold is lifted, a mirror deletes the records that its source has deleted from",
+                "to keep them, end the copying with `milena mirrors --stop`, or set the topic's milena.deletion.protection",
             ],
             Finding::StrayRecords => [
                 "strays",

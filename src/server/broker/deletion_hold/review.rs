@@ -15,6 +15,7 @@ use milena_actors::log_dir::assignment::LogDirs;
 use milena_actors::log_dir::open_logs::OpenLog;
 use milena_actors::runtime::clock::Clock;
 use milena_metadata::deletion_hold::{HOLD, stored};
+use milena_metadata::topic_policy::is_protected;
 use milena_metadata::{
     ConfigResource, Image, PartitionImage, ResourceKind, internal_topics, is_tiered,
 };
@@ -223,6 +224,9 @@ fn check_log(
     log: &OpenLog,
     now: Timestamp,
 ) -> Option<Finding> {
+    if log.gauges.is_behind_source_start() && follows_source(image, node, name) {
+        return Some(Finding::SourceDeletion);
+    }
     let mut is_due = log.reader.exceeds_retention(&log.config, now).ok();
     if is_tiered(image, &name.topic) {
         if image.topic(&name.topic)?.partition(name.partition)?.leader != node {
@@ -240,6 +244,17 @@ fn check_log(
         Some(true) => Some(Finding::Retention),
         Some(false) => is_compacted.then_some(Finding::Compaction),
     }
+}
+
+/// Whether this node leads a mirror partition that adopts the log start offset of its source.
+fn follows_source(image: &Image, node: BrokerId, name: &TopicPartition) -> bool {
+    image.topic(&name.topic).is_some_and(|topic| {
+        image.is_mirrored(&topic.id)
+            && topic
+                .partition(name.partition)
+                .is_some_and(|it| it.leader == node)
+            && !is_protected(image, &name.topic)
+    })
 }
 
 /// Lists the partitions that have segments in the store.

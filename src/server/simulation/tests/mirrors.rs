@@ -3,6 +3,7 @@
 //! The mirror's batches must equal the source's, a planned promotion must lose nothing, and old and
 //! new producers must be stored exactly once afterwards.
 
+mod combinations;
 mod conditions;
 mod producers;
 mod site;

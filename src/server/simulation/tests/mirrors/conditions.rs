@@ -11,10 +11,10 @@ use milena_client::{NewPartitions, NewTopic};
 use milena_wire::model::mirror::{Action, Failure, MirrorStatus, Operation, PartitionState};
 use milena_wire::model::{ErrorCode, Offset, TopicPartition};
 
-const FIRST: (&str, i32) = (PLAIN, 0);
+pub(super) const FIRST: (&str, i32) = (PLAIN, 0);
 
 /// Runs a scenario on a mirror that has copied three records of one partition.
-fn with_mirror(topic: NewTopic, scenario: impl AsyncFnOnce(Pair, Producer)) {
+pub(super) fn with_mirror(topic: NewTopic, scenario: impl AsyncFnOnce(Pair, Producer)) {
     Simulation::run(1, async |simulation| {
         super::super::init_logging(&simulation);
         let pair = Pair::start(&simulation, false).await;
@@ -27,7 +27,7 @@ fn with_mirror(topic: NewTopic, scenario: impl AsyncFnOnce(Pair, Producer)) {
     });
 }
 
-async fn wait_for_end(pair: &Pair, end: i64) -> MirrorStatus {
+pub(super) async fn wait_for_end(pair: &Pair, end: i64) -> MirrorStatus {
     pair.status_when(|status| {
         let first = status.topics.first().map(|it| &it.partitions[0]);
         first.is_some_and(|it| {
@@ -43,7 +43,10 @@ async fn wait_for_failure(pair: &Pair) -> PartitionState {
     status.topics.remove(0).partitions.remove(0).state
 }
 
-async fn delete_records(site: &Site, before: i64) -> Result<Offset, milena_client::ClientError> {
+pub(super) async fn delete_records(
+    site: &Site,
+    before: i64,
+) -> Result<Offset, milena_client::ClientError> {
     let wanted = BTreeMap::from([(TopicPartition::new(PLAIN, 0), Offset(before))]);
     site.admin
         .delete_records(wanted)
@@ -53,7 +56,7 @@ async fn delete_records(site: &Site, before: i64) -> Result<Offset, milena_clien
         .1
 }
 
-async fn pass(pair: &Pair, seconds: u64) {
+pub(super) async fn pass(pair: &Pair, seconds: u64) {
     pair.old.simulation.pass(Duration::from_secs(seconds)).await;
 }
 

@@ -30,6 +30,7 @@ use milena_wire::record::batches;
 
 pub(super) const MIRROR: &str = "old";
 const PATIENCE: Duration = Duration::from_secs(900);
+pub(super) const FLOOR_BYTES: u64 = 1 << 20;
 const SETTINGS: [(&str, &str); 9] = [
     ("default.replication.factor", "3"),
     ("min.insync.replicas", "2"),
@@ -139,6 +140,7 @@ impl Site {
             .map(|(id, host)| format!("{id}@{host}:9093"));
         let own = [
             ("node.id", (index + 1).to_string()),
+            ("milena.disk.free.bytes.min", FLOOR_BYTES.to_string()),
             (
                 "listeners",
                 format!("PLAINTEXT://{host}:9092,CONTROLLER://{host}:9093"),
