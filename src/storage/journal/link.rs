@@ -88,12 +88,8 @@ pub(super) fn segment_path(partition: &Path, segment: Offset) -> PathBuf {
     partition.join(FileName::live(segment, FileKind::Log).to_string())
 }
 
-/// Reads the journal id of a partition directory. A power loss can leave the file empty, but only
-/// before the first entry with that id is written.
+/// Reads the journal id of a partition directory.
 pub(super) fn read_id(disk: &dyn Disk, partition: &Path) -> Result<Option<u64>, StorageError> {
-    let parse = |text: &str| {
-        let id = (!text.is_empty()).then(|| u64::from_str_radix(text.trim_end(), 16));
-        id.transpose()
-    };
-    Ok(OwnFile::JournalId.parse(disk, partition, parse)?.flatten())
+    let parse = |text: &str| u64::from_str_radix(text.trim_end(), 16);
+    OwnFile::JournalId.parse(disk, partition, parse)
 }
