@@ -41,7 +41,7 @@ RANDOM_REQUESTS = [*OPEN_AUTHORIZER, *QUICK_LAG, "super.users=User:ANONYMOUS", "
 CORE = ["librdkafka", "java", "durability", "failover", "transactions"]
 # Suites that need a cluster, and suites that talk to a single broker regardless of leadership.
 FOR_CLUSTERS = ["health", "lag-cluster", "failover", "rolling", "membership", "controllers", "share-cluster", "random-requests-cluster"]
-FOR_ONE_BROKER = ["lag", "problems", "operations", "ephemeral", "recovery", "runbooks", "ask", "waits", "importing", "mirrors", "sasl", "tls", "logins", "commands", "console", "tiering",
+FOR_ONE_BROKER = ["lag", "problems", "unattended", "operations", "ephemeral", "recovery", "runbooks", "ask", "waits", "importing", "mirrors", "sasl", "tls", "logins", "commands", "console", "tiering",
                   "tier-stores", "cloud-identities", "tier-recovery", "hold", "healing", "slowness", "access", "console-access", "registry", "random-requests"]
 # Checks that assume a single broker, by suite. They are skipped on a cluster.
 CHECKS_FOR_ONE_BROKER = {
@@ -335,23 +335,29 @@ def minio() -> None:
         raise Missing(str(error)) from None
 
 
-def with_volumes(name: str) -> tuple[list[str], dict[str, str]]:
+def with_volumes(program: str) -> tuple[list[str], dict[str, str]]:
     """The suite gets a mount namespace, so that its file systems end with it."""
     if os.geteuid() != 0 or not os.path.exists("/dev/loop-control"):
         raise Missing("needs root and loop devices")
     debian("mkfs.ext4", "e2fsprogs")
     debian("mkfs.xfs", "xfsprogs")
-    command, environment = script(name)()
-    return ["unshare", "--mount", *command], environment
+    return ["unshare", "--mount", python(), str(SUITES_DIR / program)], {}
 
 
 def healing() -> tuple[list[str], dict[str, str]]:
     debian("faketime")
-    return with_volumes("healing")
+    return with_volumes("healing.py")
 
 
 def power() -> tuple[list[str], dict[str, str]]:
-    return with_volumes("power")
+    return with_volumes("power.py")
+
+
+def unattended() -> tuple[list[str], dict[str, str]]:
+    minio()
+    needs("openssl")
+    debian("faketime")
+    return with_volumes("unattended")
 
 
 def slowness() -> tuple[list[str], dict[str, str]]:
@@ -464,7 +470,7 @@ SUITES = {
     "controllers": with_jars("controllers"),
     "client-metrics": with_jars("client_metrics"),
     "recovery": script("recovery"),
-    "runbooks": lambda: with_volumes("runbooks"),
+    "runbooks": lambda: with_volumes("runbooks.py"),
     "healing": healing,
     "power": power,
     "slowness": slowness,

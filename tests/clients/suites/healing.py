@@ -8,9 +8,10 @@ from collections.abc import Iterator
 from confluent_kafka import Consumer, Producer, TopicPartition
 
 from checks import check, equal, finish, has, true
+from clocks import control_clock, set_clock
 from harness import Node, start, wait_until
 from runbook import Site, restart
-from volumes import SIZES, bootstrap, flood, small_cluster, take_bytes, take_inodes
+from volumes import SIZES, bootstrap, flip, flood, small_cluster, take_bytes, take_inodes
 
 FIRST_SEGMENT = "00000000000000000000"
 HEALTH = "milena cluster health"
@@ -19,7 +20,6 @@ ELECT = "milena elect-leaders --election-type preferred --all-topic-partitions"
 COMMIT = "milena groups --reset-offsets --group billing --topic orders --execute --to-offset"
 EXPIRE = "milena configs --alter --topic flood --add-config retention.ms=1000"
 DELETE = "milena topics --delete --topic flood"
-FAKETIME = next(pathlib.Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"))
 
 
 @contextlib.contextmanager
@@ -33,12 +33,6 @@ def cluster(name: str, settings: dict[str, str] | None = None) -> Iterator[Site]
         yield site
     finally:
         site.end()
-
-
-def flip(path: pathlib.Path, position: int, mask: int = 8) -> None:
-    with open(path, "r+b") as file:
-        file.seek(position)
-        file.write(bytes([path.read_bytes()[position] ^ mask]))
 
 
 def segment(node: Node, suffix: str = "log") -> pathlib.Path:
@@ -84,16 +78,9 @@ def wait_for_empty(site: Site, pattern: str) -> None:
     wait_until(f"no node has {pattern}", lambda: not site.shell(find, status=None).strip(), seconds=30)
 
 
-def set_clock(node: Node, offset: str) -> None:
-    node.data_dir.with_suffix(".new").write_text(offset)
-    node.data_dir.with_suffix(".new").replace(node.data_dir.with_suffix(".clock"))
-
-
 def control_clocks(site: Site) -> None:
     for node in site.nodes:
-        set_clock(node, "+0")
-        node.launcher = ["env", f"LD_PRELOAD={FAKETIME}", f"FAKETIME_TIMESTAMP_FILE={node.data_dir.with_suffix('.clock')}",
-                         "FAKETIME_NO_CACHE=1", "FAKETIME_DONT_FAKE_MONOTONIC=1", "NO_FAKE_STAT=1"]
+        control_clock(node)
     restart(*site.nodes)
     site.wait_until_healthy()
     site.shell(ELECT)

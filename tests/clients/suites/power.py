@@ -3,110 +3,41 @@ import contextlib
 import itertools
 import random
 import re
-import threading
 import time
 from collections.abc import Iterator
 
-from confluent_kafka import Consumer, KafkaError, KafkaException, Message, Producer, TopicPartition
-
+from applications import PATIENT, Ledger, Writer
 from checks import check, equal, finish, has, true
 from harness import Node, start, wait_until
-from retriable import retried
 from runbook import Site
 from volumes import SIZES, bootstrap, cut_power, small_cluster, take_bytes
 
 PARTITIONS = 80
 ROUNDS = 4
 SETTINGS = {"log.flush.interval.messages": "1", "offsets.topic.num.partitions": "3", "group.initial.rebalance.delay.ms": "0"}
-# When all brokers are down, the default recovery strategy can stall librdkafka; see docs/reference/compatibility.md.
-CLIENT = {"metadata.recovery.strategy": "none", "reconnect.backoff.max.ms": 200, "retry.backoff.max.ms": 200, "log_level": 0}
 
 
 class Load:
-    """An idempotent producer of `orders`, and one whose transactions write to `ledger` and commit their number as an offset."""
-
     def __init__(self, site: Site) -> None:
-        self.client = {"bootstrap.servers": bootstrap(site), **CLIENT}
-        self.group = Consumer({**self.client, "group.id": "billing"})
-        self.acknowledged: dict[tuple[int, int], bytes] = {}
-        self.errors: list[str] = []
-        self.committed: list[int] = []
-        self.ending = threading.Event()
-        self.threads = [threading.Thread(target=it, daemon=True) for it in (self.produce, self.transact)]
-        for thread in self.threads:
-            thread.start()
-
-    def delivered(self, error: KafkaError | None, message: Message) -> None:
-        if error:
-            self.errors.append(str(error))
-        else:
-            self.acknowledged[message.partition(), message.offset()] = message.value()
-
-    def produce(self) -> None:
-        producer = Producer({**self.client, "enable.idempotence": True, "linger.ms": 0, "queue.buffering.max.messages": 500})
-        for number in itertools.takewhile(lambda _: not self.ending.is_set(), itertools.count()):
-            with contextlib.suppress(BufferError):
-                producer.produce("orders", b"%d " % number + b"x" * (number % 900), partition=number % PARTITIONS,
-                                 on_delivery=self.delivered)
-            if number % 10 == 0:
-                producer.poll(0)
-                time.sleep(0.005)
-        producer.flush(120)
-
-    def transact(self) -> None:
-        producer = Producer({**self.client, "transactional.id": "ledger"})
-        retried(producer.init_transactions)
-        for number in itertools.takewhile(lambda _: not self.ending.wait(0.005), itertools.count(1)):
-            producer.begin_transaction()
-            try:
-                for partition in range(3):
-                    producer.produce("ledger", b"%d" % number, partition=partition)
-                offsets = [TopicPartition("ledger", 0, number)]
-                retried(lambda it=offsets: producer.send_offsets_to_transaction(it, self.group.consumer_group_metadata()))
-                # An abort would wait for the timeout of a request that is in flight during the power loss.
-                producer.flush()
-                if number % 5:
-                    retried(producer.commit_transaction)
-                    self.committed.append(number)
-                    continue
-            except KafkaException as error:
-                if not error.args[0].txn_requires_abort():
-                    raise
-            retried(producer.abort_transaction)
+        client = {"bootstrap.servers": bootstrap(site), **PATIENT}
+        self.orders = Writer(client, "orders", PARTITIONS, 0.005)
+        self.ledger = Ledger(client, 0.005)
 
     def await_progress(self) -> None:
-        records, transactions = len(self.acknowledged), len(self.committed)
-        wait_until(lambda: f"progress; {len(self.acknowledged)} records, {len(self.committed)} transactions",
-                   lambda: len(self.acknowledged) > records + 2500 and len(self.committed) > transactions + 10, seconds=30)
+        records, transactions = self.orders.progress(), self.ledger.progress()
+        wait_until(lambda: f"progress; {self.orders.progress()} records, {self.ledger.progress()} transactions",
+                   lambda: self.orders.progress() > records + 2500 and self.ledger.progress() > transactions + 10, seconds=30)
 
-    def read(self, topic: str, partitions: int) -> dict[tuple[int, int], bytes]:
-        consumer = Consumer({**self.client, "group.id": "reader", "enable.auto.commit": False, "enable.partition.eof": True,
-                             "check.crcs": True})
-        found, unfinished = {}, set(range(partitions))
-        with contextlib.closing(consumer):
-            consumer.assign([TopicPartition(topic, it, 0) for it in unfinished])
-            while unfinished:
-                message = consumer.poll(60)
-                true(message is not None, f"partitions {unfinished} of {topic} did not end")
-                if not message.error():
-                    found[message.partition(), message.offset()] = message.value()
-                elif message.error().code() == KafkaError._PARTITION_EOF:
-                    unfinished.discard(message.partition())
-        return found
+    def end(self) -> None:
+        self.orders.ending.set()
+        self.ledger.ending.set()
 
     def finish_and_verify(self) -> None:
         self.await_progress()
-        self.ending.set()
-        for thread in self.threads:
-            thread.join(150)
-        equal(self.errors, [], "the errors of the producer")
-        found = self.read("orders", PARTITIONS)
-        equal(sorted(set(found.items()) ^ set(self.acknowledged.items()))[:3], [], "records that are lost, changed or repeated")
-        ledger = self.read("ledger", 3)
-        for partition in range(3):
-            equal([int(ledger[it]) for it in sorted(ledger) if it[0] == partition], self.committed, f"the transactions in {partition}")
-        equal(self.group.committed([TopicPartition("ledger", 0)], 60)[0].offset, self.committed[-1], "the offset of the group")
-        self.group.close()
+        self.end()
+        for application in (self.orders, self.ledger):
+            application.finish()
+            application.verify()
 
 
 @contextlib.contextmanager
@@ -120,7 +51,7 @@ def loaded(name: str, kind: str, count: int) -> Iterator[tuple[Site, Load]]:
         try:
             yield site, load
         finally:
-            load.ending.set()
+            load.end()
 
 
 def verify(site: Site, node: Node, status: int | None) -> str:
@@ -174,7 +105,7 @@ with check("a deleted journal is reported"), loaded("deleted", "ext4", 1) as (si
     node, = site.nodes
     load.await_progress()
     cut_power(node)
-    load.ending.set()
+    load.end()
     (node.data_dir / "data/milena-journal").unlink()
     has(verify(site, node, 1), "milena-journal: the file is missing")
     node.start()

@@ -13,26 +13,12 @@ from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, Producer, To
 from confluent_kafka.admin import AdminClient
 
 import harness
+from certificates import DAY, NEW_KEY, create_authority, issue
 from checks import check, equal, finish, has, true
 from harness import CONSOLE, MONITORING, Node, http, stores, wait_until
 from issuer import Issuer
 from operator_tools import HEALTH, WAIT, milena, milena_json
 
-DAY = 86_400
-AUTHORITY = """[ca]
-default_ca = own
-[own]
-database = index.txt
-new_certs_dir = .
-rand_serial = yes
-unique_subject = no
-default_md = sha256
-policy = any
-copy_extensions = copy
-[any]
-commonName = supplied
-"""
-NEW_KEY = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes"]
 QUICK_RETENTION = ["log.retention.check.interval.ms=200", "log.initial.task.delay.ms=0"]
 
 
@@ -75,25 +61,10 @@ def commit(node: harness.Broker, groups: list[str], offsets: list[TopicPartition
         equal([it.error for it in result.topic_partitions if it.error], [], "the errors of a commit")
 
 
-def issue(node: Node, seconds: int) -> int:
-    """Replace the node's keystore with a certificate that expires after this time, and return its expiry."""
-    now = int(time.time())
-    start, end = (time.strftime("%y%m%d%H%M%SZ", time.gmtime(at)) for at in (now - DAY, now + seconds))
-    harness.run("openssl", "req", *NEW_KEY, "-keyout", "key.pem", "-out", "request.pem", "-subj", f"/CN=node-{node.number}",
-                "-addext", "subjectAltName=IP:127.0.0.1")
-    certificate = harness.run("openssl", "ca", "-batch", "-notext", "-config", "ca.conf", "-cert", "ca.pem", "-keyfile", "ca.key",
-                              "-in", "request.pem", "-startdate", start, "-enddate", end).stdout
-    pathlib.Path("next.pem").write_text(pathlib.Path("key.pem").read_text() + certificate)
-    pathlib.Path("next.pem").rename(f"node-{node.number}.pem")
-    return now + seconds
-
-
 @contextlib.contextmanager
 def cluster_with_tls(last_role: str, name: str = "tls") -> Iterator[list[Node]]:
     """Start three voters that use TLS between them, and plaintext for clients."""
-    pathlib.Path("ca.conf").write_text(AUTHORITY)
-    pathlib.Path("index.txt").touch()
-    harness.run("openssl", "req", "-x509", *NEW_KEY, "-keyout", "ca.key", "-out", "ca.pem", "-subj", "/CN=authority", "-days", 365)
+    create_authority()
     nodes = [Node(f"{name}-{last_role[:6]}", number, role) for number, role in enumerate(["broker,controller"] * 2 + [last_role], 1)]
     for node in nodes:
         issue(node, 100 * DAY)

@@ -1,4 +1,4 @@
-"""Clusters on small, real file systems, and ways to fill them or cut their power."""
+"""Clusters on small, real file systems, and ways to fill them, damage them or cut their power."""
 import contextlib
 import fcntl
 import itertools
@@ -24,15 +24,15 @@ SHUTDOWN = (0x8004587D, struct.pack("I", 2))
 
 
 @contextlib.contextmanager
-def volume(kind: str, path: pathlib.Path) -> Iterator[None]:
+def volume(kind: str, path: pathlib.Path, free_bytes: int = FREE_BYTES) -> Iterator[None]:
     image = path.with_suffix(".image")
     image.touch()
-    os.truncate(image, SIZES[kind])
+    os.truncate(image, SIZES[kind] + (free_bytes - FREE_BYTES) * 11 // 10)
     path.mkdir()
     harness.run(f"mkfs.{kind}", "-q", *OPTIONS[kind], image)
     harness.run("mount", "-o", "loop", image, path)
     try:
-        harness.run("fallocate", "-l", shutil.disk_usage(path).free - FREE_BYTES, path / "ballast")
+        harness.run("fallocate", "-l", shutil.disk_usage(path).free - free_bytes, path / "ballast")
         yield
     finally:
         harness.run("umount", "--lazy", path)
@@ -94,6 +94,12 @@ def flood(site: Site, topic: str, partitions: int) -> Iterator[None]:
     finally:
         done.set()
         thread.join()
+
+
+def flip(path: pathlib.Path, position: int, mask: int = 8) -> None:
+    with open(path, "r+b") as file:
+        file.seek(position)
+        file.write(bytes([path.read_bytes()[position] ^ mask]))
 
 
 def take_bytes(path: pathlib.Path) -> None:
