@@ -46,7 +46,10 @@ impl Log {
     /// Returns `None` if there is nothing to flush, the log is poisoned, or a file cannot be
     /// opened. The last case poisons the log unless the error is transient.
     pub fn flush_job(&mut self) -> Option<FlushJob> {
-        self.flush_job_with(false)
+        self.flush_job_with(false).unwrap_or_else(|error| {
+            log::error!("cannot open the files to flush, taking the log offline: {error}");
+            None
+        })
     }
 
     /// Flushes the log synchronously. Returns `false` if no flush could be started.
@@ -56,7 +59,7 @@ impl Log {
 
     /// Like [`Self::flush_now`], with the job of [`Self::flush_job_with`].
     pub(super) fn flush_now_with(&mut self, all: bool) -> Result<bool, StorageError> {
-        let Some(job) = self.flush_job_with(all) else {
+        let Some(job) = self.flush_job_with(all)? else {
             self.refuse_if_poisoned()?;
             return Ok(false);
         };
@@ -68,13 +71,14 @@ impl Log {
 
     /// Like [`Self::flush_job`]. With `all`, also flushes the active segment's indexes, which are
     /// not rebuilt after a clean shutdown, and the records that are durable only in the journal.
-    fn flush_job_with(&mut self, all: bool) -> Option<FlushJob> {
+    /// An error has poisoned the log.
+    fn flush_job_with(&mut self, all: bool) -> Result<Option<FlushJob>, StorageError> {
         let nothing_new = self.log_end_offset <= self.recovery_point && !self.directory_dirty;
         let nothing_else = self.unflushed_files.is_empty()
             && self.in_flight.is_none()
             && !(all && self.journal.is_some());
         if self.poisoned || self.active.is_none() || nothing_new && nothing_else {
-            return None;
+            return Ok(None);
         }
         self.reclaim_in_flight();
         let tail = self.tail_for_journal().filter(|_| !all);
@@ -88,12 +92,11 @@ impl Log {
             Ok(files) => files,
             Err(error) if error.is_passing() => {
                 log::warn!("postponing a log flush: {error}");
-                return None;
+                return Ok(None);
             }
             Err(error) => {
-                log::error!("cannot open the files to flush, taking the log offline: {error}");
                 self.poisoned = true;
-                return None;
+                return Err(error);
             }
         };
         let mut directories = Vec::new();
@@ -110,7 +113,7 @@ impl Log {
             directory_dirty,
             files: names,
         });
-        Some(FlushJob {
+        Ok(Some(FlushJob {
             disk: Arc::clone(&self.shared.disk),
             files,
             directories,
@@ -122,7 +125,7 @@ impl Log {
                 generation: self.generation,
                 bytes_appended: self.bytes_appended,
             },
-        })
+        }))
     }
 
     fn reclaim_in_flight(&mut self) {

@@ -299,3 +299,8 @@ fn truncation_that_a_crash_interrupted_is_not_undone_by_a_power_loss() {
 fn an_epoch_checkpoint_beyond_the_log_does_not_return_after_a_second_power_loss() {
     assert_eq!(run(&script(2200), InjectedBug::Nothing), Ok(()));
 }
+
+#[test]
+fn a_truncation_returns_the_disk_error_that_prevented_its_flush() {
+    assert_eq!(run(&script(763_390_443_363), InjectedBug::Nothing), Ok(()));
+}
