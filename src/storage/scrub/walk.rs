@@ -460,7 +460,10 @@ impl Walk {
     }
 
     fn epoch_fault(&self, header: &BatchHeader) -> Option<Fault> {
-        let known = self.extent.epochs.epoch_for(header.base_offset)?;
+        // The epochs begin at the log start offset, which can be inside a batch.
+        let epochs = &self.extent.epochs;
+        let known = epochs.epoch_for(header.base_offset);
+        let known = known.or_else(|| epochs.epoch_for(header.last_offset()))?;
         let claimed = header.partition_leader_epoch;
         (known != claimed).then_some(Fault::Epoch {
             offset: header.base_offset,

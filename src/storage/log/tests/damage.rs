@@ -358,3 +358,18 @@ fn repair_accepts_only_batches_that_match_the_damaged_range() {
         "nothing is damaged"
     );
 }
+
+#[test]
+fn a_wrong_leader_epoch_is_found_in_the_batch_that_contains_the_log_start() {
+    let mut fixture = three_segments();
+    let span = spans(&fixture, Offset::ZERO)[1];
+    assert!(fixture.log.advance_log_start_offset(Offset(span.next - 1)));
+    assert!(span.first < span.next - 1);
+    let epoch = usize::try_from(span.position).unwrap() + 12;
+    fixture
+        .disk
+        .flip_bit(&log_of(Offset::ZERO), epoch, 4)
+        .unwrap();
+    assert_eq!(inspect(&fixture)[0], Verdict::Changed);
+    assert_eq!(fixture.log.reader().damages_count(), 1);
+}
