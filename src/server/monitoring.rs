@@ -99,8 +99,8 @@ pub(crate) struct BrokerView {
     pub(crate) clock: Clock,
     /// The OAUTHBEARER keys of each listener that accepts tokens.
     pub(crate) token_keys: OnceLock<BTreeMap<String, Arc<TokenKeys>>>,
-    /// The last status of each directory, which stands in while its disk is slow to respond.
-    pub(crate) directories: Mutex<Vec<DirectoryStatus>>,
+    /// The last measurement of each directory by its path, which stands in while its disk is slow to respond.
+    pub(crate) directories: Arc<Mutex<BTreeMap<String, DirectoryStatus>>>,
     pub(crate) disk_trends: Arc<disk_trend::DiskTrends>,
     pub(crate) hold: DeletionHold,
     pub(crate) peers: Peers,

@@ -1,6 +1,6 @@
 //! Collects the state and the free space of a node's directories, for its status.
 
-use std::sync::{Arc, MutexGuard, PoisonError};
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
@@ -41,31 +41,42 @@ impl BrokerView {
         }
         let unusable = self.log_dirs.unusable().iter();
         directories.extend(unusable.map(|path| without_space(path, DirectoryState::Failed)));
-        self.last_directories().clone_from(&directories);
         directories
     }
 
+    /// On a slow disk, the measurement ends after the deadline, and the next status has its result.
     async fn online_directory(&self, dir: &Arc<LogDir>, deadline: Instant) -> DirectoryStatus {
+        let path = dir.device.path().display().to_string();
         let measured = Arc::clone(dir);
         let trends = Arc::clone(&self.disk_trends);
+        let known = Arc::clone(&self.directories);
+        let key = path.clone();
         let now = self.clock.now();
-        let space = dir.device.run(move || measure(&measured, &trends, now));
-        let device = Arc::clone(&dir.device);
-        let truncated = dir
-            .device
-            .run(move || truncated::list(device.disk().as_ref(), device.path()));
-        let (space, truncated) =
-            tokio::join!(timeout_at(deadline, space), timeout_at(deadline, truncated));
-        let space = space.ok().and_then(Result::ok);
-        let truncated = truncated.ok().and_then(Result::ok);
-        let path = dir.device.path().display().to_string();
-        let last = self
-            .last_directories()
-            .iter()
-            .find(|it| it.path == path)
-            .cloned()
-            .unwrap_or_default();
-        let status = space.unwrap_or_else(|| last.clone());
+        let update = move || {
+            let space = measure(&measured, &trends, now);
+            let device = &measured.device;
+            let truncated = truncated::list(device.disk().as_ref(), device.path());
+            let mut known = known.lock().unwrap_or_else(PoisonError::into_inner);
+            let status = known.entry(key).or_default();
+            let committed_truncations = truncated
+                .as_ref()
+                .map_or(status.committed_truncations, |all| {
+                    all.iter().filter(|it| it.is_committed).count()
+                });
+            *status = DirectoryStatus {
+                committed_truncations,
+                ..space.as_ref().unwrap_or(status).clone()
+            };
+            space.and(truncated).map(drop)
+        };
+        // Without a result, the last one applies.
+        let _ = timeout_at(deadline, dir.device.run(update)).await;
+        let known = self
+            .directories
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        let status = known.get(&path).cloned().unwrap_or_default();
+        drop(known);
         let is_full = dir.device.rejects_writes(self.clock.now())
             || status.total_bytes > 0 && status.free_bytes < FREE_BYTES_MIN;
         DirectoryStatus {
@@ -76,17 +87,8 @@ impl BrokerView {
             } else {
                 DirectoryState::Online
             },
-            committed_truncations: truncated.map_or(last.committed_truncations, |all| {
-                all.iter().filter(|it| it.is_committed).count()
-            }),
             ..status
         }
-    }
-
-    fn last_directories(&self) -> MutexGuard<'_, Vec<DirectoryStatus>> {
-        self.directories
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
     }
 }
 

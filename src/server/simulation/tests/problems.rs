@@ -129,6 +129,22 @@ fn a_full_a_hanging_and_a_failed_disk_are_reported() {
 }
 
 #[test]
+fn the_free_space_of_a_disk_that_stays_slow_is_kept_current() {
+    Simulation::run(1, async |simulation| {
+        let mut scenario = Scenario::new(&simulation, "broker");
+        scenario.start_with(&[]).await;
+        let delay = Duration::from_millis(400);
+        scenario.node(3).slow_disk(delay..=delay);
+        for space in [Some(50_000), None] {
+            scenario.node(3).limit_space(space);
+            let is_current =
+                |found: &[Problem]| found.iter().any(|it| it.is(Kind::DiskFull)) == space.is_some();
+            scenario.wait_for_problems(&is_current).await;
+        }
+    });
+}
+
+#[test]
 fn writes_that_wait_for_a_follower_in_the_isr_are_reported() {
     Simulation::run(1, async |simulation| {
         let mut scenario = Scenario::new(&simulation, "broker");
