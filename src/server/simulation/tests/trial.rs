@@ -434,10 +434,18 @@ async fn assert_writable(trial: &Trial) {
                 trial.now(),
                 None,
             );
-            matches!(written.await, Ok((0, _)))
+            written.await
         };
-        let is_written = write().await || write().await;
-        assert!(is_written, "partition {partition} accepts no write");
+        let first = write().await;
+        if !matches!(first, Ok((0, _))) {
+            // A new leader is known to a slow broker only after a few round trips.
+            trial.simulation.pass(Duration::from_secs(5)).await;
+            let second = write().await;
+            assert!(
+                matches!(second, Ok((0, _))),
+                "partition {partition} accepts no write: {first:?}, {second:?}"
+            );
+        }
     }
 }
 
