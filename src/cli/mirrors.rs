@@ -312,7 +312,7 @@ impl Command<'_> {
         let is_promoted = wait::is_promoted(&status);
         let is_planned = action == Action::Promote;
         if action == Action::Stop && !is_promoted {
-            // They name the topics that were never created.
+            // The notes name the topics that were never created.
             status.notes.iter().for_each(|it| self.session.note(it));
             let lag = report::lag(status.totals());
             self.confirm(&format!("The lag is {lag}. Stop copying permanently?"))?;

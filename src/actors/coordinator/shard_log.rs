@@ -335,7 +335,7 @@ impl ShardLog {
                 Some(Err(WriteError::Log(AppendError::Sequence(SequenceError::StaleEpoch {
                     ..
                 })))) => Err(AppendFailure::ProducerFenced),
-                // The directory reports that itself, and callers retry several times a second.
+                // The log directory logs a full disk, and callers retry several times a second.
                 Some(Err(WriteError::Log(AppendError::Storage(error))))
                     if error.is_out_of_space() =>
                 {

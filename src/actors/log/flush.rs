@@ -52,7 +52,7 @@ impl FlushState {
 
     /// Whether each replica must flush this batch, whatever the topic's flush policy. That applies to
     /// one with [`FLUSH_SEQUENCE`], and to the control batch that ends a mirror's copy, because the
-    /// metadata then records the promotion for good.
+    /// promotion that follows it cannot be undone.
     pub(super) fn is_requested_by(&self, header: &BatchHeader) -> bool {
         if header.is_control() {
             return !header.is_transactional();

@@ -389,7 +389,7 @@ impl Coordinator {
         Ok(())
     }
 
-    /// Logs a topic that was created, or that has got further partitions.
+    /// Logs and audits the creation of a topic, or the addition of partitions.
     fn report_created(&self, topic: &NewTopic) {
         let NewTopic {
             name, partitions, ..

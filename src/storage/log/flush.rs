@@ -71,7 +71,7 @@ impl Log {
 
     /// Like [`Self::flush_job`]. With `all`, also flushes the active segment's indexes, which are
     /// not rebuilt after a clean shutdown, and the records that are durable only in the journal.
-    /// An error has poisoned the log.
+    /// If it fails, the log is poisoned.
     fn flush_job_with(&mut self, all: bool) -> Result<Option<FlushJob>, StorageError> {
         let nothing_new = self.log_end_offset <= self.recovery_point && !self.directory_dirty;
         let nothing_else = self.unflushed_files.is_empty()
