@@ -31,6 +31,9 @@ pub(super) const THREADS: usize = 4;
 /// How long a member is entitled to its tasks after it sent a successful heartbeat. It is shorter
 /// than the session timeout by more than the time for which a deposed coordinator still responds.
 const LEASE: Duration = Duration::from_secs(25);
+/// The time in which a member must revoke tasks. As in Kafka, it starts when the coordinator decides
+/// on the revocation, even if the member does not receive that response.
+const REBALANCE_TIMEOUT_MS: u16 = 60_000;
 /// The config resource type of a group.
 const GROUP_RESOURCE: i8 = 32;
 
@@ -42,6 +45,12 @@ type Task = (String, i32);
 struct Owned {
     active: BTreeSet<Task>,
     standby: BTreeSet<Task>,
+}
+
+impl Owned {
+    fn includes(&self, other: &Owned) -> bool {
+        self.active.is_superset(&other.active) && self.standby.is_superset(&other.standby)
+    }
 }
 
 /// What the members of a trial own, and the members themselves once they have stopped.
@@ -101,6 +110,8 @@ struct Member {
     incarnation: u32,
     epoch: i32,
     owned: Owned,
+    /// When the last successful heartbeat was sent.
+    last_success: Instant,
 }
 
 /// Runs one stream thread until the trial ends.
@@ -111,6 +122,7 @@ pub(super) async fn run_stream_thread(trial: &Trial, thread: usize) {
         incarnation: 0,
         epoch: 0,
         owned: Owned::default(),
+        last_success: Instant::now(),
     };
     configure_standbys(&member.client).await;
     while trial.is_running() && member.client.find_coordinator(GROUP).await != Ok(0) {
@@ -179,7 +191,11 @@ impl Member {
             group_id: GROUP.into(),
             member_id: format!("thread-{}-{}", self.thread, self.incarnation).into(),
             member_epoch: self.epoch,
-            rebalance_timeout_ms: if joins { 60_000 } else { -1 },
+            rebalance_timeout_ms: if joins {
+                REBALANCE_TIMEOUT_MS.into()
+            } else {
+                -1
+            },
             topology: joins.then(topology),
             process_id: joins.then(|| format!("process-{}", self.thread / 2).into()),
             active_tasks: ids(&self.owned.active),
@@ -219,6 +235,7 @@ impl Member {
             error => panic!("error {error}: {:?}", response.error_message),
         }
         self.epoch = response.member_epoch;
+        let mut lease_end = sent + LEASE;
         if let (Some(active), Some(standby)) = (response.active_tasks, response.standby_tasks) {
             let [active, standby] = [active, standby].map(|list| {
                 let tasks = list.iter().flat_map(|ids| {
@@ -228,9 +245,16 @@ impl Member {
                 });
                 tasks.collect::<BTreeSet<Task>>()
             });
-            self.owned = Owned { active, standby };
+            let assigned = Owned { active, standby };
+            if !assigned.includes(&self.owned) {
+                // Any heartbeat since the last successful one may have started the revocation.
+                let timeout = Duration::from_millis(REBALANCE_TIMEOUT_MS.into());
+                lease_end = lease_end.min(self.last_success + timeout);
+            }
+            self.owned = assigned;
         }
-        trial.streams.claim(self.thread, &self.owned, sent + LEASE);
+        self.last_success = sent;
+        trial.streams.claim(self.thread, &self.owned, lease_end);
     }
 }
 
