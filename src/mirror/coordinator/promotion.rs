@@ -19,7 +19,7 @@ use crate::status::Note;
 use milena_metadata::controller::MirrorChange;
 use milena_metadata::mirrors::{MirrorTopic, pattern};
 use milena_metadata::{Image, TopicImage};
-use milena_wire::model::health::{Kind, Severity};
+use milena_wire::model::health::{Kind, Problem, Severity};
 use milena_wire::model::mirror::{PartitionState, TopicMode};
 use milena_wire::model::{TopicPartition, shown};
 
@@ -47,6 +47,10 @@ enum Waiting {
         "{0} is damaged here; unless a replica repairs it, delete the topic, which the mirror then copies again"
     )]
     Damage(String),
+    #[error(
+        "too many partitions are damaged here to exclude these; `milena cluster health` names some"
+    )]
+    UnlistedDamage,
     #[error("the group {0} still consumes in the source, and has not reached the end")]
     Consumers(String),
     #[error("the offsets of the group {0} are not copied: {1}")]
@@ -64,6 +68,20 @@ fn differing(ends: &Offsets, found: &Offsets, is_acceptable: fn(i64) -> bool) ->
             .is_none_or(|(found, end)| !is_acceptable(*found - *end))
     };
     Some(some_of(ends.keys().filter(is_wrong))).filter(|names| !names.is_empty())
+}
+
+/// Requires that no leader of these partitions has known damage, which the source can still replace.
+fn exclude_damage(problems: &[Problem], partitions: &[TopicPartition]) -> Result<(), Waiting> {
+    let is_damage = |it: &&Problem| it.is(Kind::LogDamaged) && it.severity == Severity::Critical;
+    let lists = || problems.iter().filter(is_damage).map(|it| &it.partitions);
+    let is_covered = |name: &&String| partitions.iter().any(|it| it.to_string() == **name);
+    if let Some(name) = lists().flatten().find(is_covered) {
+        return Err(Waiting::Damage(name.clone()));
+    }
+    if lists().any(|names| names.len() >= Problem::PARTITIONS_MAX) {
+        return Err(Waiting::UnlistedDamage);
+    }
+    Ok(())
 }
 
 impl Coordinator {
@@ -131,7 +149,8 @@ impl Coordinator {
         {
             return Err(Waiting::Topics(shown(topic).to_string()));
         }
-        self.check_damage(&partitions).await?;
+        let health = self.node.admin.cluster_health().await;
+        exclude_damage(&health.map_err(MirrorError::Local)?.problems, &partitions)?;
         self.copy_for_promotion(&ends).await?;
         self.check_topics(&image, &covered).await?;
         let last = bounds(&self.source.admin, &partitions, Bound::End).await;
@@ -152,17 +171,6 @@ impl Coordinator {
             shown(topics)
         );
         Ok(())
-    }
-
-    /// Requires that no leader of these partitions has known damage, which the source can still replace.
-    async fn check_damage(&self, partitions: &[TopicPartition]) -> Result<(), Waiting> {
-        let health = self.node.admin.cluster_health().await;
-        let problems = health.map_err(MirrorError::Local)?.problems.into_iter();
-        let mut damaged = problems
-            .filter(|it| it.kind == Kind::LogDamaged.name() && it.severity == Severity::Critical)
-            .flat_map(|it| it.partitions);
-        let covered = damaged.find(|name| partitions.iter().any(|it| it.to_string() == *name));
-        covered.map_or(Ok(()), |name| Err(Waiting::Damage(name)))
     }
 
     /// Requires that the source still has these topics, and no further partitions.
@@ -282,5 +290,24 @@ impl Coordinator {
             }
         }
         ends
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_list_of_damaged_partitions_may_omit_a_promoted_one() {
+        let check = |count| {
+            let mut problem = Problem::new(Severity::Critical, Kind::LogDamaged, String::new(), "");
+            problem.partitions = (0..count).map(|it| format!("other-{it}")).collect();
+            exclude_damage(&[problem], &[TopicPartition::new("letters", 0)])
+        };
+        assert!(check(Problem::PARTITIONS_MAX - 1).is_ok());
+        assert!(matches!(
+            check(Problem::PARTITIONS_MAX),
+            Err(Waiting::UnlistedDamage)
+        ));
     }
 }
