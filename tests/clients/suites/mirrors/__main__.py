@@ -230,7 +230,7 @@ with check("ACLs and quotas are copied on request, and a throttled mirror shows 
     create_topic(secured.bootstrap, "slow")
     write(secured.bootstrap, "slow", [os.urandom(10_000) for _ in range(300)], **{"batch.size": 20_000})
     settings = {"mirror.acls.enable": "true", "mirror.quotas.enable": "true", "mirror.throttle": 50_000}
-    start(config("slow", secured.bootstrap, settings), "slow")
+    start(config("slow", secured.bootstrap, settings), "slow.*")
     wait_until("the ACLs", lambda: "User:reader" in harness.milena("acls", "-b", BOOTSTRAP, "--list").stdout)
     wait_until("the quota", lambda: "byte_rate" in harness.milena("configs", "-b", BOOTSTRAP, "--describe", "--user", "reader").stdout)
     left = wait_until("the time left", lambda: status_of("slow")["secondsLeft"])
@@ -242,10 +242,13 @@ with check("an unreachable source is a health problem, and a failover reports wh
     mirrors("--alter", "--mirror", "slow", "--mirror-property", "mirror.throttle=0")
     transaction = begin(secured.bootstrap, "slow", b"never committed")
     wait_for_value("the log end", lambda: status_of("slow")["topics"][0]["partitions"][0]["progress"]["logEnd"], 301)
+    for servers in BOOTSTRAP, secured.bootstrap:
+        create_topic(servers, "slow-taken")
+    wait_until("the omitted topic", lambda: "slow-taken" in mirrors("--describe"))
     secured.kill()
-    wait_until("a health problem", lambda: "mirror" in harness.milena("cluster", "health", "-b", BOOTSTRAP, status=None).text)
+    wait_until("a health problem", lambda: "slow is stalled" in harness.milena("cluster", "health", "-b", BOOTSTRAP, status=None).text)
     has(mirrors("--describe"), "stalled", "unknown")
-    has(mirrors("--stop", "--mirror", "slow", "--topics", "slow"), "from offset 300", "may be missing")
+    has(mirrors("--stop", "--mirror", "slow", "--topics", "slow.*"), "from offset 300", "may be missing", "slow-taken cannot be mirrored")
     equal(write(BOOTSTRAP, "slow", [b"after the failover"]), [])
     equal(len(read(BOOTSTRAP, "slow")), 301, "the committed records")
 

@@ -37,6 +37,16 @@ async fn leader_of(site: &Site) -> usize {
     usize::try_from(leader - 1).unwrap()
 }
 
+/// Returns the size of all segments of the mirrored partition on one node.
+async fn stored_bytes(site: &Site, index: usize) -> usize {
+    let files = site.nodes[index].lock().await.files();
+    let segments = files.iter().filter(|(path, _)| {
+        path.parent().is_some_and(|it| it.ends_with("letters-0"))
+            && path.extension().is_some_and(|it| it == "log")
+    });
+    segments.map(|(_, bytes)| bytes.len()).sum()
+}
+
 async fn subjects_of(site: &Site, kind: &str) -> Vec<String> {
     let problems = site.admin.cluster_health().await.unwrap().problems;
     let matching = problems.into_iter().filter(|it| it.kind == kind);
@@ -160,11 +170,7 @@ fn a_promotion_waits_while_the_copy_is_damaged() {
 fn a_follower_keeps_its_last_space_for_local_topics() {
     with_mirror(NewTopic::new(PLAIN), async |pair, mut producer| {
         let follower = (leader_of(&pair.new).await + 1) % 3;
-        let size = async || {
-            let files = pair.new.nodes[follower].lock().await.files();
-            let segments = files.iter().filter(|(path, _)| path.ends_with(SEGMENT));
-            segments.map(|(_, bytes)| bytes.len()).sum::<usize>()
-        };
+        let size = async || stored_bytes(&pair.new, follower).await;
         let before = size().await;
         pair.new.nodes[follower]
             .lock()
@@ -176,6 +182,27 @@ fn a_follower_keeps_its_last_space_for_local_topics() {
         pair.new.nodes[follower].lock().await.limit_space(None);
         pass(&pair, 10).await;
         assert!(size().await > before);
+    });
+}
+
+#[test]
+fn a_mirror_that_waits_for_space_frees_the_deleted_part_of_a_segment() {
+    with_mirror(NewTopic::new(PLAIN), async |pair, mut producer| {
+        producer.write_round(&[FIRST; 80], true).await.unwrap();
+        wait_for_end(&pair, 83).await;
+        delete_records(&pair.old, 80).await.unwrap();
+        pass(&pair, 10).await;
+        let leader = leader_of(&pair.new).await;
+        let before = stored_bytes(&pair.new, leader).await;
+        pair.new.nodes[leader]
+            .lock()
+            .await
+            .limit_space(Some(FLOOR_BYTES * 15 / 8));
+        producer.write_round(&[FIRST], true).await.unwrap();
+        pass(&pair, 30).await;
+        let after = stored_bytes(&pair.new, leader).await;
+        assert!(after < before / 2, "{after} of {before} bytes remain");
+        assert_eq!(pair.new.log(FIRST).await.committed.len(), 3);
     });
 }
 
