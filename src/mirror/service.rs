@@ -1,7 +1,7 @@
 //! Runs the tasks of each mirror in the metadata, and executes the operations of clients.
 //!
 //! Invariants: a mirror's tasks always use its current properties. Every operation ends within
-//! [`OPERATION_TIMEOUT`].
+//! `OPERATION_TIMEOUT`.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
