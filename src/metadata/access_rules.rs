@@ -65,6 +65,13 @@ impl Members {
         self.groups.get(&*principal.name).unwrap_or(Groups::NONE)
     }
 
+    /// Whether an ACL's principal is a named group without listed members.
+    pub fn is_unlisted_group(&self, principal: &str) -> bool {
+        principal.split_once(':').is_some_and(|(kind, name)| {
+            kind == GROUP && name != "*" && !self.lists.contains_key(name)
+        })
+    }
+
     /// Replaces the members of a group.
     pub(crate) fn set(&mut self, group: &str, list: Option<&str>) {
         let after = BTreeSet::from_iter(

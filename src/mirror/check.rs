@@ -4,7 +4,7 @@
 //! nothing, and needs no permission on the source's cluster resource. What it cannot find out is
 //! reported as unknown.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::StreamExt as _;
 
@@ -21,6 +21,7 @@ use milena_metadata::config_check::check_value;
 use milena_metadata::internal_topics::SCHEMAS;
 use milena_metadata::mirrors::Selection;
 use milena_replication::mirror::usable_batches;
+use milena_security::Acl;
 use milena_security::acl::{AclFilter, AclOperation};
 use milena_wire::model::mirror::{Check, Finding, REGISTRY_URL};
 use milena_wire::model::{ErrorCode, Offset, TopicPartition, shown};
@@ -364,6 +365,7 @@ impl Checker<'_> {
                     "the source's ACLs cannot be copied, because this cluster has no authorizer",
                 );
             }
+            (Ok(acls), true) => self.members(&acls),
             _ => {}
         }
         match (self.source.quotas().await, settings.copies_quotas) {
@@ -377,6 +379,19 @@ impl Checker<'_> {
             _ => {}
         }
         self.warn("passwords, delegation tokens, IAM policies, role bindings, transactional ids and the configurations of brokers and groups are never copied");
+    }
+
+    /// Warns of groups whose ACLs, including those that deny, may apply to nobody here.
+    fn members(&mut self, acls: &[Acl]) {
+        let members = &self.node.image().security.members;
+        let principals = acls.iter().map(|it| &it.principal);
+        let groups = BTreeSet::from_iter(principals.filter(|it| members.is_unlisted_group(it)));
+        if !groups.is_empty() {
+            self.warn(format!(
+                "the ACLs of {} are copied, but not their members; set milena.acl.group.NAME, unless tokens name them",
+                some_of(groups)
+            ));
+        }
     }
 
     async fn has_authorizer(&self) -> bool {

@@ -230,8 +230,15 @@ with check("ACLs and quotas are copied on request, and a throttled mirror shows 
     create_topic(secured.bootstrap, "slow")
     write(secured.bootstrap, "slow", [os.urandom(10_000) for _ in range(300)], **{"batch.size": 20_000})
     settings = {"mirror.acls.enable": "true", "mirror.quotas.enable": "true", "mirror.throttle": 50_000}
-    start(config("slow", secured.bootstrap, settings), "slow.*")
+    options = config("slow", secured.bootstrap, settings)
+    for group in "listed", "unlisted":
+        harness.milena("acls", "-b", secured.bootstrap, "--add", "--deny-principal", f"Group:{group}", "--operation", "Read", "--topic", "secret")
+    harness.milena("configs", "-b", BOOTSTRAP, "--alter", "--broker-defaults", "--add-config", "milena.acl.group.listed=User:carl")
+    wait_until("the warning", lambda: "the ACLs of Group:unlisted are" in mirrors("--check", *options[2:], "--topics", "slow"))
+    start(options, "slow.*")
     wait_until("the ACLs", lambda: "User:reader" in harness.milena("acls", "-b", BOOTSTRAP, "--list").stdout)
+    access = ["--principal", "User:carl", "--operation", "Read", "--topic", "secret"]
+    has(harness.milena("why", "access", "-b", BOOTSTRAP, *access, status=None).text, "Group:listed")
     wait_until("the quota", lambda: "byte_rate" in harness.milena("configs", "-b", BOOTSTRAP, "--describe", "--user", "reader").stdout)
     left = wait_until("the time left", lambda: status_of("slow")["secondsLeft"])
     true(20 < left < 200, f"{left} seconds are left for 3 MB at 50 kB/s")
