@@ -9,4 +9,6 @@ mod api_41ceba59;
 mod api_71b5cd2;
 #[rustfmt::skip]
 mod api_b5f6a862;
+#[rustfmt::skip]
+mod api_421eaef8;
 mod program_71b5cd2;
