@@ -232,7 +232,8 @@ with check("ACLs and quotas are copied on request, and a throttled mirror shows 
     settings = {"mirror.acls.enable": "true", "mirror.quotas.enable": "true", "mirror.throttle": 50_000}
     options = config("slow", secured.bootstrap, settings)
     for group in "listed", "unlisted":
-        harness.milena("acls", "-b", secured.bootstrap, "--add", "--deny-principal", f"Group:{group}", "--operation", "Read", "--topic", "secret")
+        harness.milena("acls", "-b", secured.bootstrap, "--add", "--deny-principal", f"Group:{group}",
+                       "--operation", "Read", "--topic", "secret")
     harness.milena("configs", "-b", BOOTSTRAP, "--alter", "--broker-defaults", "--add-config", "milena.acl.group.listed=User:carl")
     wait_until("the warning", lambda: "the ACLs of Group:unlisted are" in mirrors("--check", *options[2:], "--topics", "slow"))
     start(options, "slow.*")
