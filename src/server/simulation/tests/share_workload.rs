@@ -218,7 +218,8 @@ impl<'a> Worker<'a> {
             let round_started = Instant::now();
             for partition in 0..PARTITIONS {
                 self.switch_to(partition);
-                while !self.fetch_finds_nothing().await {
+                // On slow links, a session's first fetch can end before the leader has read the state.
+                while !(self.fetch_finds_nothing().await && self.fetch_finds_nothing().await) {
                     idle_since = Instant::now();
                 }
             }
