@@ -381,14 +381,14 @@ impl Checker<'_> {
         self.warn("passwords, delegation tokens, IAM policies, role bindings, transactional ids and the configurations of brokers and groups are never copied");
     }
 
-    /// Warns of groups whose ACLs, including those that deny, may apply to nobody here.
+    /// Warns about ACLs for groups that have no listed members in this cluster.
     fn members(&mut self, acls: &[Acl]) {
         let members = &self.node.image().security.members;
         let principals = acls.iter().map(|it| &it.principal);
         let groups = BTreeSet::from_iter(principals.filter(|it| members.is_unlisted_group(it)));
         if !groups.is_empty() {
             self.warn(format!(
-                "the ACLs of {} are copied, but not their members; set milena.acl.group.NAME, unless tokens name them",
+                "the ACLs of {} are copied, but not the members of these groups; set milena.acl.group.NAME, unless the groups come from OAuth tokens",
                 some_of(groups)
             ));
         }

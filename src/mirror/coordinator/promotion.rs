@@ -48,7 +48,7 @@ enum Waiting {
     )]
     Damage(String),
     #[error(
-        "too many partitions are damaged here to exclude these; `milena cluster health` names some"
+        "`milena cluster health` lists only the first damaged partitions, so these topics may be damaged too; repair the listed ones first"
     )]
     UnlistedDamage,
     #[error("the group {0} still consumes in the source, and has not reached the end")]
