@@ -305,6 +305,14 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
         false
     }
 
+    /// Accesses a range that has just been read again, so that it stays in the page cache until a
+    /// client receives it. Linux evicts pages with one access first, so it would otherwise keep the
+    /// ranges that have been sent, and evict those that wait.
+    #[doc(hidden)]
+    fn keep_cached(&self, position: u64, length: usize) {
+        self.load(position, length);
+    }
+
     /// Advises the system to drop the flushed pages of a range from the page cache.
     fn evict(&self, _position: u64, _length: u64) {}
 

@@ -217,15 +217,15 @@ impl ReadPlan {
         let Some((file, position)) = &self.range else {
             return Ok(());
         };
-        if file.load(*position, self.length) {
-            return Ok(());
-        }
-        let mut chunk = vec![0; WARM_UP_CHUNK.min(self.length)];
-        let mut done = 0;
-        while done < self.length {
-            let length = chunk.len().min(self.length - done);
-            file.read_exact_at(&mut chunk[..length], position + done as u64)?;
-            done += length;
+        let mut chunk = Vec::new();
+        for done in (0..self.length).step_by(WARM_UP_CHUNK) {
+            let at = position + done as u64;
+            let length = WARM_UP_CHUNK.min(self.length - done);
+            if !file.load(at, length) {
+                chunk.resize(length, 0);
+                file.read_exact_at(&mut chunk, at)?;
+            }
+            file.keep_cached(at, length);
         }
         Ok(())
     }

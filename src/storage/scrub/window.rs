@@ -76,7 +76,8 @@ impl Window {
         self.buffer.resize(length, 0);
         self.position = position;
         let read = if self.caches {
-            self.file.read_at(&mut self.buffer, position)
+            let read = self.file.read_at(&mut self.buffer, position);
+            read.inspect(|read| self.file.keep_cached(position, *read))
         } else {
             self.file.read_aside(&mut self.buffer, position)
         };

@@ -154,10 +154,12 @@ def backlog_crowd(cluster: Deployment) -> None:
             received = {partition for _, partition, *_, size in connection.fetched()[2] if size == len(batch)}
             true(received, "a fetch returned no partition")
             missing -= received
-    # After the writes, the kernel keeps nearly the whole cache on its active list and evicts loaded pages at once. One pass ends that.
+    # The broker assumes that the records of the last 250 ms are cached.
+    time.sleep(0.3)
+    before = device_reads(cluster)
+    # The kernel's choice of pages to evict depends on the earlier accesses, which differ between the passes.
     for _ in range(2):
         cluster.controller.evict("backlog-*/*")
-        before = device_reads(cluster)
         with concurrent.futures.ThreadPoolExecutor(40) as threads:
             list(threads.map(drain, range(0, len(targets), 8)))
     reads = device_reads(cluster) - before
