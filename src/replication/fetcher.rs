@@ -112,6 +112,8 @@ pub struct Fetcher {
     followed: BTreeMap<PartitionKey, PartitionState>,
     queues: Queues,
     session: FetchSession,
+    /// Whether the next fetch replaces the session.
+    replaces_session: bool,
     /// Partitions in the leader's session that the next fetch may have to remove from it.
     to_forget: BTreeSet<PartitionKey>,
     /// Partitions whose log start offset has moved since their position was read.
@@ -132,6 +134,7 @@ impl Fetcher {
             followed: BTreeMap::new(),
             queues: Queues::default(),
             session: FetchSession::default(),
+            replaces_session: false,
             to_forget: BTreeSet::new(),
             stale: BTreeSet::new(),
             in_flight: None,
@@ -177,6 +180,11 @@ impl Fetcher {
                 self.to_forget.insert(*key);
             }
         }
+    }
+
+    /// Makes the next fetch a full one, which replaces the leader's session.
+    pub fn replace_session(&mut self) {
+        self.replaces_session = true;
     }
 
     /// Completes a task with the log's new position, or with `None` if the task failed.
@@ -289,6 +297,9 @@ impl Fetcher {
             return None;
         }
         self.backoff_until = None;
+        if std::mem::take(&mut self.replaces_session) {
+            self.session.epoch = 0;
+        }
         if !self.session.is_open() {
             self.reset_session();
         }

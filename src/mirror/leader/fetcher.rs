@@ -387,7 +387,12 @@ impl Upstream for SourceFetcher {
                 continue;
             };
             topics.insert(key.0, (Arc::clone(&target.topic), target.source_id));
-            by_name.insert(Arc::clone(&target.topic), key.0);
+            // The source cannot tell a recreated local topic from its predecessor. Removing the old
+            // partitions from the session would also remove the new ones.
+            let earlier_id = by_name.insert(Arc::clone(&target.topic), key.0);
+            if earlier_id.is_some_and(|id| id != key.0) {
+                fetcher.replace_session();
+            }
             by_id.insert(target.source_id, key.0);
             tasks.push(fetcher.follow(key, target.local_epoch, now));
             let followed = Followed {

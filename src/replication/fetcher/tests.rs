@@ -114,6 +114,20 @@ fn every_fetch_is_full_if_the_leader_opens_no_session() {
 }
 
 #[test]
+fn a_session_is_replaced_once_after_the_fetch_in_flight() {
+    let mut fetcher = ready(2);
+    fetcher.next_fetch(Moment(0)).unwrap();
+    fetcher.unfollow(&key(1));
+    fetcher.replace_session();
+    for expected in [(0, 1), (1, 0)] {
+        fetcher.handle_fetched(RESPONDED, Moment(0));
+        let fetch = fetcher.next_fetch(Moment(0)).unwrap();
+        assert_eq!((fetch.session.epoch, fetch.partitions.len()), expected);
+        assert_eq!(fetch.forgotten, []);
+    }
+}
+
+#[test]
 fn a_lost_session_is_reopened_immediately_and_then_with_backoff() {
     let mut fetcher = ready(2);
     let mut fetch = |end, now| {

@@ -167,6 +167,21 @@ fn a_promotion_waits_while_the_copy_is_damaged() {
 }
 
 #[test]
+fn a_deleted_mirror_topic_is_copied_again_beside_another_one() {
+    with_mirror(NewTopic::new(PLAIN), async |pair, _| {
+        // Its partitions keep the fetch sessions open.
+        pair.old.create(NewTopic::new("other").partitions(9)).await;
+        pair.status_when(|it| it.topics.len() == 2).await;
+        for _ in 0..5 {
+            let deleted = pair.new.admin.delete_topics(vec![PLAIN.to_owned()]).await;
+            deleted.unwrap().into_values().for_each(Result::unwrap);
+            pass(&pair, 10).await;
+            wait_for_end(&pair, 3).await;
+        }
+    });
+}
+
+#[test]
 fn a_follower_keeps_its_last_space_for_local_topics() {
     with_mirror(NewTopic::new(PLAIN), async |pair, mut producer| {
         let follower = (leader_of(&pair.new).await + 1) % 3;
