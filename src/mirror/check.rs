@@ -81,6 +81,7 @@ pub(crate) async fn run(
     };
     let image = node.image();
     let mut topics = Vec::new();
+    let mut mirrored = 0;
     let selected = || {
         view.topics
             .iter()
@@ -89,7 +90,7 @@ pub(crate) async fn run(
     for (name, topic) in selected() {
         let origin = image.topic(name).map(|it| image.mirrors.topics.get(&it.id));
         match origin {
-            Some(Some(origin)) if Some(&*origin.mirror) == mirror => {}
+            Some(Some(origin)) if Some(&*origin.mirror) == mirror => mirrored += 1,
             Some(_) => checker.omitted.fail(name, NAME_TAKEN),
             None if topic
                 .permissions
@@ -104,6 +105,11 @@ pub(crate) async fn run(
         checker.warn(
             "no topic of the source matches; the mirror sees only those on which it has Describe",
         );
+    }
+    if mirrored > 0 {
+        checker.warn(format!(
+            "the totals omit the topics that are mirrored already ({mirrored})"
+        ));
     }
     checker.versions().await?;
     checker.topics(&topics, &view).await?;
