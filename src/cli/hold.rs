@@ -87,7 +87,7 @@ async fn lift(session: &Session, arguments: &HoldArguments) -> Done {
     session.name_cluster();
     let is_accepted = |it: &Problem| {
         arguments.accept_retention
-            && ["retention", "compaction", "mirror"].contains(&it.subject.as_str())
+            && ["retention", "compaction", "mirror", "source"].contains(&it.subject.as_str())
     };
     let may_lift = |health: &ClusterHealth| {
         health
@@ -106,7 +106,7 @@ async fn lift(session: &Session, arguments: &HoldArguments) -> Done {
         }
         if !may_lift(&health) {
             show(session, &health).await?;
-            return Err("nothing was changed; settle these problems, or accept their effects: those of retention and compaction with --accept-retention, or all with --force".into());
+            return Err("nothing was changed; settle these problems, or accept their effects: those of retention, compaction and mirrors with --accept-retention, or all with --force".into());
         }
         health
     };
@@ -203,7 +203,8 @@ fn is_blocking(problem: &Problem) -> bool {
 /// topic whose change of `cleanup.policy` a recovery has lost.
 fn is_pending(problem: &Problem) -> bool {
     is_blocking(problem)
-        && (problem.severity != Severity::Notice || problem.subject == "compaction")
+        && (problem.severity != Severity::Notice
+            || ["compaction", "source"].contains(&problem.subject.as_str()))
 }
 
 fn has_subject(health: &ClusterHealth, subject: &str) -> bool {

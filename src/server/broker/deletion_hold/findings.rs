@@ -8,6 +8,7 @@ use milena_wire::model::shown_path;
 
 /// A problem names items up to about this length. The log names all of them.
 const LIST_BYTES_MAX: usize = 500;
+const KEEP_COPIES: &str = "to keep them, end the copying with `milena mirrors --stop`, or set the topic's milena.deletion.protection";
 
 /// A reason to keep the hold.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -18,6 +19,8 @@ pub(super) enum Finding {
     Retention,
     Compaction,
     SourceDeletion,
+    /// The source may have deleted records since the last fetch, as while the topic is paused.
+    Mirrored,
     StrayRecords,
     UnknownObjects,
 }
@@ -52,7 +55,12 @@ impl Finding {
             Finding::SourceDeletion => [
                 "mirror",
                 "once the hold is lifted, a mirror deletes the records that its source has deleted from",
-                "to keep them, end the copying with `milena mirrors --stop`, or set the topic's milena.deletion.protection",
+                KEEP_COPIES,
+            ],
+            Finding::Mirrored => [
+                "source",
+                "once the hold is lifted, a mirror deletes any records that its source no longer has from",
+                KEEP_COPIES,
             ],
             Finding::StrayRecords => [
                 "strays",
@@ -80,9 +88,9 @@ impl Finding {
             0 => format!("{start} {list}"),
             more => format!("{start} {list} and {more} more"),
         };
-        // Every compacted topic is listed, so that finding cannot be settled.
+        // These list every such topic, whether or not it would lose records.
         let severity = match self {
-            Finding::Compaction => Severity::Notice,
+            Finding::Compaction | Finding::Mirrored => Severity::Notice,
             _ => Severity::Warning,
         };
         Problem::new(severity, Kind::DecisionNeeded, message, advice).about(subject)

@@ -224,7 +224,8 @@ fn check_log(
     log: &OpenLog,
     now: Timestamp,
 ) -> Option<Finding> {
-    if log.gauges.is_behind_source_start() && follows_source(image, node, name) {
+    let is_mirrored = follows_source(image, node, name);
+    if is_mirrored && log.gauges.is_behind_source_start() {
         return Some(Finding::SourceDeletion);
     }
     let mut is_due = log.reader.exceeds_retention(&log.config, now).ok();
@@ -242,6 +243,7 @@ fn check_log(
     match is_due {
         None => Some(Finding::Unchecked),
         Some(true) => Some(Finding::Retention),
+        Some(false) if is_mirrored => Some(Finding::Mirrored),
         Some(false) => is_compacted.then_some(Finding::Compaction),
     }
 }

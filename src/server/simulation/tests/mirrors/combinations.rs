@@ -79,6 +79,9 @@ fn a_power_loss_after_a_failover_keeps_the_records_and_the_abort_of_a_transactio
 fn the_hold_keeps_what_the_source_deletes_and_reports_it() {
     with_mirror(NewTopic::new(PLAIN), async |pair, mut producer| {
         configure(&pair.new, "", "milena.deletion.hold", "true").await;
+        pass(&pair, 10).await;
+        // The source can have deleted records that no fetch has reported yet.
+        assert_eq!(subjects_of(&pair.new, "decision-needed").await, ["source"]);
         delete_records(&pair.old, 2).await.unwrap();
         pass(&pair, 10).await;
         assert_eq!(pair.new.log(FIRST).await.start, 0);
