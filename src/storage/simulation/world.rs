@@ -554,6 +554,7 @@ impl World {
             read_closed_logs(&self.disk, Path::new(DIRECTORY), digest)
         });
         self.carried = checkpoints.clone();
+        let mut created = Vec::new();
         for at in 0..self.partitions.len() {
             let closed = closed.remove(&self.partitions[at].name);
             let opened = self.open(at, clean.is_some(), &checkpoints, closed);
@@ -566,6 +567,7 @@ impl World {
                     if !was_there {
                         // The checkpoints may belong to an earlier topic with the same name.
                         partition.model.floor = 0;
+                        created.push(at);
                     }
                     if clean.is_none() && self.bug != InjectedBug::NoNewEpoch {
                         partition.epoch += 1;
@@ -587,7 +589,7 @@ impl World {
             }
         }
         self.written = checkpoints;
-        self.check_recovery_points();
+        self.correct_checkpoints(&created);
         self.journal.create(&self.disk);
         Ok(())
     }
@@ -606,16 +608,20 @@ impl World {
     }
 
     /// Lowers any checkpointed recovery point beyond its log's end before appends resume. Otherwise
-    /// the next recovery would trust the new data without scanning it.
-    fn check_recovery_points(&mut self) {
+    /// the next recovery would trust the new data without scanning it. Also removes the start offsets
+    /// of the logs that were `created` in this run.
+    fn correct_checkpoints(&mut self, created: &[usize]) {
         let written = &self.written.recovery_points;
         let ends_before = |partition: &TestLog| {
             let end = partition.log.as_ref().map(Log::log_end_offset);
             let point = written.get(&partition.name);
             end.zip(point).is_some_and(|(end, point)| end < *point)
         };
+        let starts = &self.written.log_starts;
+        let has_stale_start =
+            |at: usize| created.contains(&at) && starts.contains_key(&self.partitions[at].name);
         let wrong: Vec<usize> = (0..self.partitions.len())
-            .filter(|at| ends_before(&self.partitions[*at]))
+            .filter(|at| ends_before(&self.partitions[*at]) || has_stale_start(*at))
             .collect();
         if !wrong.is_empty() && !self.write_checkpoints(false) {
             for at in wrong {

@@ -4,7 +4,9 @@ use crate::disk::Call;
 use crate::disk::seeded::Fault;
 use crate::simulation::run;
 use crate::simulation::script::Flaw::Valid;
-use crate::simulation::script::{CrashKind::*, LogSettings, Script, Step, Step::*, script};
+use crate::simulation::script::{
+    CrashKind::*, LogSettings, Script, Step, Step::*, script, script_with_any_journal,
+};
 use crate::simulation::world::InjectedBug;
 
 const SETTINGS: LogSettings = LogSettings {
@@ -303,4 +305,10 @@ fn an_epoch_checkpoint_beyond_the_log_does_not_return_after_a_second_power_loss(
 #[test]
 fn a_truncation_returns_the_disk_error_that_prevented_its_flush() {
     assert_eq!(run(&script(763_390_443_363), InjectedBug::Nothing), Ok(()));
+}
+
+#[test]
+fn the_start_offset_of_a_log_without_a_directory_does_not_apply_to_its_later_records() {
+    let script = script_with_any_journal(172_881_168_488);
+    assert_eq!(run(&script, InjectedBug::Nothing), Ok(()));
 }
