@@ -7,6 +7,7 @@
 pub(super) mod data_loss;
 mod duplicates;
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -110,9 +111,11 @@ impl LogLoader {
         log.bound_open_files(Arc::clone(self.dir.device.open_files()));
         log.bound_producers(self.dir.device.producer_memory());
         log.watch_damage(Arc::clone(self.dir.logs.suspects()) as Arc<_>);
-        let high_watermarks = &self.dir.startup.checkpoints().high_watermarks;
-        let high_watermark = high_watermarks.get(&self.name).filter(|_| is_known);
-        let high_watermark = high_watermark.copied().unwrap_or(Offset::ZERO);
+        let high_watermark = if is_known {
+            self.own_entry(&self.dir.startup.checkpoints().high_watermarks)
+        } else {
+            Offset::ZERO
+        };
         let start = self.input(is_known).log_start_offset..log.log_start_offset();
         let may_have_gaps = is_known && !is_unchanged && (log.segments() > 1 || !start.is_empty());
         Ok(Some(LoadedLog {
@@ -314,8 +317,8 @@ impl LogLoader {
             return Ok(());
         }
         match self.dir.logs.write_checkpoints(false) {
-            // No append can succeed until there is space, and then the next periodic checkpoint
-            // writes them.
+            // The next periodic checkpoint writes them. After a crash before that, their topic id
+            // shows that they are stale.
             Err(error) if error.is_passing() => {
                 log::warn!("checkpoints were not written: {error}");
                 Ok(())
@@ -334,13 +337,20 @@ impl LogLoader {
             return unknown;
         }
         let checkpoints = self.dir.startup.checkpoints();
-        let or_zero = |offset: Option<&Offset>| offset.copied().unwrap_or(Offset::ZERO);
         RecoveryInput {
-            recovery_point: or_zero(checkpoints.recovery_points.get(&self.name)),
-            log_start_offset: or_zero(checkpoints.log_starts.get(&self.name)),
+            recovery_point: self.own_entry(&checkpoints.recovery_points),
+            log_start_offset: self.own_entry(&checkpoints.log_starts),
             clean_shutdown: self.dir.startup.was_stopped_cleanly(),
             ..unknown
         }
+    }
+
+    /// Returns this log's offset in a checkpoint, or 0 if there is none or it is an earlier topic's.
+    fn own_entry(&self, checkpoint: &BTreeMap<TopicPartition, Offset>) -> Offset {
+        let startup = &self.dir.startup;
+        let is_foreign = startup.has_checkpoints_of_other_topic(&self.name, self.topic_id);
+        let entry = checkpoint.get(&self.name).filter(|_| !is_foreign);
+        entry.copied().unwrap_or(Offset::ZERO)
     }
 }
 

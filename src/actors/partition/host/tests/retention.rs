@@ -10,7 +10,7 @@ use crate::log_dir::assignment::LogDirs;
 use crate::runtime::disk_threads::DiskThreads;
 use milena_metadata::{ConfigResource, MetadataRecord, ResourceKind};
 use milena_replication::data_loss::OtherReplicas;
-use milena_storage::disk::{Disk, MemoryDisk};
+use milena_storage::disk::{Disk, FaultyDisk, MemoryDisk};
 use milena_wire::model::Offset;
 
 const ROUND: Duration = Duration::from_secs(300);
@@ -154,25 +154,31 @@ async fn deleted_records_stay_deleted_over_a_restart_and_are_counted_from_the_st
 #[actix::test]
 async fn a_recreated_topic_inherits_nothing_even_after_a_crash() {
     tokio::time::pause();
-    let disk = MemoryDisk::new();
-    let fixture = Fixture::start(Arc::new(disk.clone()), &topic("t", 1, &[])).await;
-    for value in ["a", "b", "c"] {
-        fixture.write(1, value).await.unwrap();
+    // A full disk keeps the old checkpoints in place when the new log is opened.
+    for free_bytes in [None, Some(0)] {
+        let disk = FaultyDisk::new(Arc::new(MemoryDisk::new()));
+        let fixture = Fixture::start(Arc::new(disk.clone()), &topic("t", 1, &[])).await;
+        for value in ["a", "b", "c"] {
+            fixture.write(1, value).await.unwrap();
+        }
+        fixture.delete_records(1, 3).await.unwrap().unwrap();
+        fixture.stop().await;
+        let mut fixture = Fixture::start(Arc::new(disk.clone()), &topic("t", 1, &[])).await;
+        assert_eq!(fixture.log_start(1).await, 3);
+        disk.limit_space(free_bytes);
+        fixture
+            .change(&[MetadataRecord::RemoveTopic { id: topic_id(1) }])
+            .await;
+        fixture.change(&topic("t", 2, &[])).await;
+        assert_eq!(fixture.log_start(2).await, 0);
+        disk.limit_space(None);
+        assert_eq!(fixture.write(2, "new").await, Ok(0));
+        // The process dies before the first periodic checkpoint.
+        drop(fixture);
+        let fixture = Fixture::start(Arc::new(disk), &topic("t", 2, &[])).await;
+        assert_eq!(fixture.log_start(2).await, 0);
+        assert_eq!(fixture.read_all(2).await, [(0, "new".to_owned())]);
     }
-    fixture.delete_records(1, 3).await.unwrap().unwrap();
-    fixture.stop().await;
-    let mut fixture = Fixture::start(Arc::new(disk.clone()), &topic("t", 1, &[])).await;
-    assert_eq!(fixture.log_start(1).await, 3);
-    fixture
-        .change(&[MetadataRecord::RemoveTopic { id: topic_id(1) }])
-        .await;
-    fixture.change(&topic("t", 2, &[])).await;
-    assert_eq!(fixture.log_start(2).await, 0);
-    assert_eq!(fixture.write(2, "new").await, Ok(0));
-    // The process dies before the first periodic checkpoint.
-    drop(fixture);
-    let fixture = Fixture::start(Arc::new(disk), &topic("t", 2, &[])).await;
-    assert_eq!(fixture.read_all(2).await, [(0, "new".to_owned())]);
 }
 
 #[actix::test]
