@@ -28,13 +28,19 @@ impl OpenLogs {
         self.device().fail_if_gone();
         let mut written = lock(&self.written);
         let mut starts = lock(&self.written_starts);
-        let force = force || starts.is_none();
+        let mut attempted = lock(&self.attempted);
+        let force = force || starts.is_none() || !attempted.is_empty();
         if force || !self.matches_files(&written) {
             let current = self.checkpoints();
             self.refuse_if_offline()?;
             let before = (!force).then_some(&*written);
             let device = self.device();
-            current.write(before, device.disk().as_ref(), device.path())?;
+            if let Err(error) = current.write(before, device.disk().as_ref(), device.path()) {
+                // Every log that has a checkpoint has a high watermark.
+                attempted.extend(current.high_watermarks.into_keys());
+                return Err(error);
+            }
+            attempted.clear();
             *written = current;
         }
         if starts.take().is_none_or(|starts| !starts.is_empty()) {
@@ -155,11 +161,13 @@ impl OpenLogs {
                 .copied()
                 .unwrap_or(Offset::ZERO);
             let durable = starts.get(name).map_or(checkpointed, |it| it.offset);
-            if offset == durable {
+            let is_checkpointed = |id: &_| lock(&self.written_topics).get(name) == Some(id);
+            let topic_id = log.topic_id.filter(is_checkpointed);
+            // An equal offset of an earlier topic would be ignored after a crash.
+            if offset == durable && (topic_id.is_some() || offset == Offset::ZERO) {
                 continue;
             }
-            let is_checkpointed = |id: &_| lock(&self.written_topics).get(name) == Some(id);
-            match log.topic_id.filter(is_checkpointed) {
+            match topic_id {
                 Some(topic_id) if offset > durable && starts.len() < RISEN_STARTS_MAX => {
                     starts.insert(name.clone(), LogStart { topic_id, offset });
                     has_changed = true;
@@ -178,13 +186,19 @@ impl OpenLogs {
         Ok(true)
     }
 
-    /// Whether the checkpoint files have an entry for this name, possibly from a deleted log.
+    /// Whether the checkpoint files may have an entry for this name, possibly from a deleted log.
     pub fn has_checkpoints_of(&self, partition: &TopicPartition) -> bool {
         let written = lock(&self.written);
         written.recovery_points.contains_key(partition)
             || written.log_starts.contains_key(partition)
             || written.high_watermarks.contains_key(partition)
             || written.cleaned.contains_key(partition)
+            || lock(&self.attempted).contains(partition)
+    }
+
+    /// Whether the files record the topic to which the checkpoints of this name belong.
+    pub(super) fn has_topic_of(&self, partition: &TopicPartition) -> bool {
+        lock(&self.written_topics).contains_key(partition)
     }
 
     /// Computes the current checkpoints. Logs that never had a record are omitted.

@@ -319,7 +319,7 @@ impl LogLoader {
         match self.dir.logs.write_checkpoints(false) {
             // The next periodic checkpoint writes them. After a crash before that, their topic id
             // shows that they are stale.
-            Err(error) if error.is_passing() => {
+            Err(error) if error.is_passing() && self.dir.logs.has_topic_of(&self.name) => {
                 log::warn!("checkpoints were not written: {error}");
                 Ok(())
             }

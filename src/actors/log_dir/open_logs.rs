@@ -68,6 +68,9 @@ pub struct OpenLogs {
     /// The contents of `milena-log-starts`. `None` after a failed write, or if the previous run left
     /// the file: all checkpoints must then be written. It is locked after `written`.
     pub(super) written_starts: Mutex<Option<LogStarts>>,
+    /// The partitions of the writes that have failed since the last complete one. Some files may have
+    /// their new entries, so all must be written again. It is locked after `written`.
+    pub(super) attempted: Mutex<BTreeSet<TopicPartition>>,
     /// The partitions whose log start offset waits for a write.
     pub(super) moved_starts: Mutex<BTreeSet<TopicPartition>>,
     /// The number of `checkpoint_bounds` calls. `bounds_kept` is how many of them a completed write
@@ -86,6 +89,7 @@ impl OpenLogs {
         let has_starts = log_starts::exists(device.disk().as_ref(), device.path()).unwrap_or(true);
         OpenLogs {
             written_starts: Mutex::new((!has_starts).then(LogStarts::new)),
+            attempted: Mutex::default(),
             moved_starts: Mutex::default(),
             by_name: Mutex::default(),
             future: Mutex::default(),

@@ -182,6 +182,27 @@ async fn a_recreated_topic_inherits_nothing_even_after_a_crash() {
 }
 
 #[actix::test]
+async fn a_recreated_topic_inherits_nothing_from_a_partly_written_checkpoint() {
+    tokio::time::pause();
+    for free_bytes in (0..100).step_by(5) {
+        let disk = FaultyDisk::new(Arc::new(MemoryDisk::new()));
+        let mut fixture = Fixture::start(Arc::new(disk.clone()), &topic("t", 1, &[])).await;
+        fixture.write(1, "old").await.unwrap();
+        disk.limit_space(Some(free_bytes));
+        let _ = fixture.delete_records(1, 1).await;
+        disk.limit_space(None);
+        fixture
+            .change(&[MetadataRecord::RemoveTopic { id: topic_id(1) }])
+            .await;
+        fixture.change(&topic("t", 2, &[])).await;
+        assert_eq!(fixture.write(2, "new").await, Ok(0));
+        drop(fixture);
+        let fixture = Fixture::start(Arc::new(disk), &topic("t", 2, &[])).await;
+        assert_eq!(fixture.log_start(2).await, 0, "{free_bytes} free bytes");
+    }
+}
+
+#[actix::test]
 async fn a_deleted_partition_is_renamed_and_removed_after_the_delay() {
     tokio::time::pause();
     let mut fixture = Fixture::start(Arc::new(MemoryDisk::new()), &topic("t", 1, &[])).await;
