@@ -184,18 +184,26 @@ async fn a_recreated_topic_inherits_nothing_even_after_a_crash() {
 #[actix::test]
 async fn a_recreated_topic_inherits_nothing_from_a_partly_written_checkpoint() {
     tokio::time::pause();
-    for free_bytes in (0..100).step_by(5) {
+    let cases = (0..100)
+        .step_by(5)
+        .flat_map(|it| [(it, None), (it, Some(0))]);
+    for (free_bytes, free_at_recreation) in cases {
         let disk = FaultyDisk::new(Arc::new(MemoryDisk::new()));
         let mut fixture = Fixture::start(Arc::new(disk.clone()), &topic("t", 1, &[])).await;
         fixture.write(1, "old").await.unwrap();
         disk.limit_space(Some(free_bytes));
         let _ = fixture.delete_records(1, 1).await;
-        disk.limit_space(None);
+        disk.limit_space(free_at_recreation);
         fixture
             .change(&[MetadataRecord::RemoveTopic { id: topic_id(1) }])
             .await;
         fixture.change(&topic("t", 2, &[])).await;
-        assert_eq!(fixture.write(2, "new").await, Ok(0));
+        disk.limit_space(None);
+        // The log may have to wait for the next attempt to open it.
+        if fixture.write(2, "new").await.is_err() {
+            tokio::time::sleep(ROUND).await;
+            assert_eq!(fixture.write(2, "new").await, Ok(0));
+        }
         drop(fixture);
         let fixture = Fixture::start(Arc::new(disk), &topic("t", 2, &[])).await;
         assert_eq!(fixture.log_start(2).await, 0, "{free_bytes} free bytes");
