@@ -200,7 +200,8 @@ fn is_blocking(problem: &Problem) -> bool {
 }
 
 /// Compaction is only a notice, because it cannot be settled. It can still delete the records of a
-/// topic whose change of `cleanup.policy` a recovery has lost.
+/// topic whose change of `cleanup.policy` a recovery has lost. A mirror's source can likewise have
+/// deleted records that no fetch has reported yet.
 fn is_pending(problem: &Problem) -> bool {
     is_blocking(problem)
         && (problem.severity != Severity::Notice

@@ -305,9 +305,9 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
         false
     }
 
-    /// Accesses a range that has just been read again, so that it stays in the page cache until a
-    /// client receives it. Linux evicts pages with one access first, so it would otherwise keep the
-    /// ranges that have been sent, and evict those that wait.
+    /// Accesses a range a second time after a read, so that it stays in the page cache until it is
+    /// sent. Linux first evicts the pages that were accessed only once, so it would otherwise keep
+    /// the ranges that have been sent, and evict those that wait.
     #[doc(hidden)]
     fn keep_cached(&self, position: u64, length: usize) {
         self.load(position, length);

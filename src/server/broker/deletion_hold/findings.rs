@@ -59,7 +59,7 @@ impl Finding {
             ],
             Finding::Mirrored => [
                 "source",
-                "once the hold is lifted, a mirror deletes any records that its source no longer has from",
+                "once the hold is lifted, a mirror adopts its source's log start offsets, which can delete records of",
                 KEEP_COPIES,
             ],
             Finding::StrayRecords => [
