@@ -13,7 +13,7 @@ use openraft::raft::TransferLeaderRequest;
 use openraft::{Config, Instant as _, ServerState};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::runtime::Runtime;
+use super::runtime::{Receiver, Runtime};
 use super::safeguards::CatchUp;
 use super::state::State;
 use super::state_machine::Raft;
@@ -63,8 +63,8 @@ pub(super) fn spawn_timers(raft: Raft, state: Rc<State>, catch_up: Rc<CatchUp>) 
                 }
                 Duty::Campaign(vote) => {
                     let wake_at = timer.next_check();
-                    match timeout_at(wake_at, server.changed()).await {
-                        Ok(changed) => changed.is_ok(),
+                    match timeout_at(wake_at, duty_change(&mut server, duty)).await {
+                        Ok(is_running) => is_running,
                         Err(_) if !timer.fires(wake_at, vote) || catch_up.is_pending() => true,
                         Err(_) => campaign(&raft, vote).await,
                     }
@@ -92,6 +92,17 @@ fn duty(now: &ServerMetrics) -> Duty {
         return Duty::None;
     }
     Duty::Campaign(now.vote)
+}
+
+/// Waits until the duty is no longer `current`. Returns false if the engine has stopped.
+async fn duty_change(server: &mut Receiver<ServerMetrics>, current: Duty) -> bool {
+    // A follower's metrics also change with each request of the leader.
+    while server.changed().await.is_ok() {
+        if duty(&server.borrow_watched()) != current {
+            return true;
+        }
+    }
+    false
 }
 
 /// Whether this leader has lost its majority, but a minority has responded recently. Further

@@ -165,7 +165,6 @@ async fn wait_to_lead(raft: &Raft) -> Result<(), String> {
 
 /// Reports leader changes to `state` until the engine stops or must stop, and returns the reason.
 pub(super) async fn watch(state: Rc<State>, raft: Raft) -> String {
-    // Watch only the server metrics; the full metrics change with every heartbeat.
     let mut server = raft.server_metrics();
     let metrics = raft.metrics();
     // The handle would keep the engine alive.
@@ -224,7 +223,7 @@ pub(super) fn describe(raft: &Raft) -> QuorumDescription {
         leader_epoch: metrics.current_term,
         high_watermark: end(metrics.last_applied.as_ref().map(|last| last.index)),
         voters: members.voter_ids().map(replica).collect(),
-        observers: members.learner_ids().map(replica).collect(),
+        observers: members.non_write_voter_ids().map(replica).collect(),
         addresses: nodes
             .map(|(id, node)| (broker_id(*id), node.addr.clone()))
             .collect_tree(),

@@ -323,7 +323,8 @@ impl MembershipChanger {
                 Err(MemberError::NotLeader { leader })
             }
             Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(
-                ChangeMembershipError::InProgress(_),
+                ChangeMembershipError::InProgress(_)
+                | ChangeMembershipError::UncommittedLeaderLog(_),
             ))) => Err(MemberError::Busy),
             Err(
                 RaftError::APIError(ClientWriteError::LogEntryDiscarded(_)) | RaftError::Fatal(_),

@@ -164,7 +164,7 @@ pub(super) struct Incarnation(pub(super) u64);
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Appended {
     All,
-    /// Only the entries up to this one were appended.
+    /// Only the entries up to this one were appended. No release sends this.
     UpTo(Option<StoredLogId>),
     /// The follower's log does not contain the `previous` entry.
     Conflict,

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::RPCOption;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
     VoteRequest, VoteResponse,
 };
 use openraft::{BasicNode, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
@@ -233,7 +233,7 @@ impl Connection {
         let request = kind(Candidacy {
             vote: request.vote.into(),
             last: request.last_log_id.map(StoredLogId::from),
-            is_transfer: request.leadership_transfer,
+            is_transfer: request.leadership_transfer_from.is_some(),
         });
         match self.send_request(&request).await.map_err(failed)? {
             PeerResponse::Voted(Voted {
@@ -256,6 +256,31 @@ fn failed(error: PeerUnreachable) -> CallError {
     RPCError::Unreachable(Unreachable::new(&error))
 }
 
+/// Converts a follower's response to openraft's form. Returns `None` if it does not fit the request.
+fn append_result(
+    request: &AppendEntriesRequest<QuorumTypes>,
+    response: Appended,
+) -> Option<AppendResult<QuorumTypes>> {
+    let previous = request.prev_log_id;
+    let last = request
+        .entries
+        .last()
+        .map(|entry| entry.log_id)
+        .or(previous);
+    match response {
+        Appended::All => Some(Ok(last)),
+        Appended::UpTo(stored) => {
+            let stored = stored.map(LogId::from);
+            (previous..=last).contains(&stored).then_some(Ok(stored))
+        }
+        // The response has no room for a hint, so the leader searches for the common entry.
+        Appended::Conflict => {
+            previous.map(|log_id| Err(AppendError::Conflict { log_id, hint: None }))
+        }
+        Appended::HigherVote(vote) => Some(Err(AppendError::HigherVote(vote.into()))),
+    }
+}
+
 impl RaftNetworkV2<QuorumTypes> for Connection {
     type SnapshotData = Vec<u8>;
 
@@ -263,7 +288,7 @@ impl RaftNetworkV2<QuorumTypes> for Connection {
         &mut self,
         rpc: AppendEntriesRequest<QuorumTypes>,
         _option: RPCOption,
-    ) -> Result<AppendEntriesResponse<QuorumTypes>, CallError> {
+    ) -> Result<AppendResult<QuorumTypes>, CallError> {
         let timeouts = &self.network.timeouts;
         let deadline = if rpc.entries.is_empty() {
             timeouts.request()
@@ -274,17 +299,11 @@ impl RaftNetworkV2<QuorumTypes> for Connection {
         let bytes = self.network.encode_append(&rpc);
         let bytes = bytes.map_err(|error| failed(self.unreachable(&error.to_string())))?;
         let response = self.send_encoded(Bytes::clone(&bytes), deadline).await;
-        match response.map_err(failed)? {
-            PeerResponse::Appended(appended) => Ok(match appended {
-                Appended::All => AppendEntriesResponse::Success,
-                Appended::UpTo(last) => {
-                    AppendEntriesResponse::PartialSuccess(last.map(LogId::from))
-                }
-                Appended::Conflict => AppendEntriesResponse::Conflict,
-                Appended::HigherVote(vote) => AppendEntriesResponse::HigherVote(vote.into()),
-            }),
-            _ => Err(self.unexpected_response()),
-        }
+        let result = match response.map_err(failed)? {
+            PeerResponse::Appended(appended) => append_result(&rpc, appended),
+            _ => None,
+        };
+        result.ok_or_else(|| self.unexpected_response())
     }
 
     async fn vote(

@@ -133,7 +133,7 @@ fn next_action(
     };
     // Also require a recent response: while nothing is written, a dead learner looks caught up.
     let listens = |id: &u64| members.get_node(id).is_some_and(|at| !at.addr.is_empty());
-    let mut learners = members.learner_ids().filter(|id| {
+    let mut learners = members.non_write_voter_ids().filter(|id| {
         state.is_marked_for_promotion(*id) && is_reachable(now, state, *id) && listens(id)
     });
     if let Some(learner) = learners.find(has_caught_up) {
@@ -144,7 +144,10 @@ fn next_action(
             && !is_reachable(now, state, *id)
             && state.is_forgotten(*id, REMOVE_AFTER)
     };
-    members.learner_ids().find(is_forgotten).map(Action::Remove)
+    members
+        .non_write_voter_ids()
+        .find(is_forgotten)
+        .map(Action::Remove)
 }
 
 /// Changes the membership. The error is the reason for the log.

@@ -10,7 +10,7 @@ use std::rc::Rc;
 
 use openraft::errors::{Fatal, RaftError};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, TransferLeaderRequest, VoteRequest, VoteResponse,
 };
 use tokio::time::Instant;
 
@@ -114,7 +114,7 @@ impl RequestHandler {
         match request {
             PeerRequest::Append(append) => self.append(append).await,
             PeerRequest::PreVote(candidacy) => self.pre_vote(candidacy.into()).await,
-            PeerRequest::Vote(candidacy) => self.vote(candidacy.into()).await,
+            PeerRequest::Vote(candidacy) => self.vote(candidacy).await,
             PeerRequest::Snapshot(part) => self.receive_snapshot(part).await,
             PeerRequest::Transfer(Transfer { leader, to, last }) => {
                 let last = last.map(LogId::from);
@@ -182,15 +182,17 @@ impl RequestHandler {
         Ok(PeerResponse::Voted(response.into()))
     }
 
-    async fn vote(&self, mut request: VoteRequest<QuorumTypes>) -> Result<PeerResponse, Rejection> {
+    async fn vote(&self, candidacy: Candidacy) -> Result<PeerResponse, Rejection> {
         self.vote_requests.set(self.vote_requests.get() + 1);
-        let response = if !request.leadership_transfer && self.has_leader(request.vote) {
-            self.rejection().await?
-        } else {
-            // The flag only makes the engine ignore its lease.
-            request.leadership_transfer = true;
-            self.raft.vote(request).await?
-        };
+        let mut response = self.rejection().await?;
+        if candidacy.is_transfer || !self.has_leader(candidacy.vote.into()) {
+            let request = VoteRequest {
+                // The engine ignores its lease only for a transfer from the leader that it follows.
+                leadership_transfer_from: Some(response.vote),
+                ..candidacy.into()
+            };
+            response = self.raft.vote(request).await?;
+        }
         Ok(PeerResponse::Voted(response.into()))
     }
 
@@ -215,19 +217,16 @@ impl RequestHandler {
         self.check_leader(leader, &ids).await?;
         let committed = request.leader_commit;
         let appended = match self.raft.append_entries(request).await? {
-            AppendEntriesResponse::Success => {
-                let stored = ids.last().copied();
+            Ok(stored) => {
+                debug_assert_eq!(stored.as_ref(), ids.last(), "all entries are appended");
                 self.catch_up.note_stored(leader, stored, committed).await?;
                 probe::reach_if(Point::MetadataCatchingUp, || {
                     has_entries && stored < committed
                 });
                 Appended::All
             }
-            AppendEntriesResponse::PartialSuccess(last) => {
-                Appended::UpTo(last.map(StoredLogId::from))
-            }
-            AppendEntriesResponse::Conflict => Appended::Conflict,
-            AppendEntriesResponse::HigherVote(vote) => Appended::HigherVote(vote.into()),
+            Err(AppendError::Conflict { .. }) => Appended::Conflict,
+            Err(AppendError::HigherVote(vote)) => Appended::HigherVote(vote.into()),
         };
         if !matches!(appended, Appended::HigherVote(_)) {
             contact.accept(records);
@@ -295,11 +294,7 @@ impl RequestHandler {
 
 impl From<Candidacy> for VoteRequest<QuorumTypes> {
     fn from(candidacy: Candidacy) -> VoteRequest<QuorumTypes> {
-        VoteRequest {
-            vote: Vote::from(candidacy.vote),
-            last_log_id: candidacy.last.map(LogId::from),
-            leadership_transfer: candidacy.is_transfer,
-        }
+        VoteRequest::new(candidacy.vote.into(), candidacy.last.map(LogId::from))
     }
 }
 
