@@ -296,9 +296,8 @@ impl QuorumActor {
             return;
         };
         let (in_flight, written) = unfinished();
-        let silence_max = self.config.timeouts.majority_silence();
         self.written = Some(written);
-        let written = write(raft, Records(records), silence_max).into_actor(self);
+        let written = write(raft, Rc::clone(&self.state), Records(records)).into_actor(self);
         ctx.spawn(written.map(move |answer, actor, ctx| {
             actor.proposals.answer(waiting, &answer);
             drop(in_flight);
@@ -308,8 +307,8 @@ impl QuorumActor {
 }
 
 /// Appends an entry, and returns its index once it is committed.
-async fn write(raft: Raft, records: Records, silence_max: Duration) -> Result<u64, ProposeError> {
-    if elections::has_lost_majority(&raft, silence_max) {
+async fn write(raft: Raft, state: Rc<State>, records: Records) -> Result<u64, ProposeError> {
+    if elections::has_lost_majority(&raft, &state, state.timeouts.majority_silence()) {
         // This node may remain the leader.
         return Err(ProposeError::Undecided);
     }

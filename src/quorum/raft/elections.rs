@@ -109,7 +109,8 @@ async fn duty_change(server: &mut Receiver<ServerMetrics>, current: Duty) -> boo
 /// heartbeats would keep that minority from electing a leader with the voters that this one cannot
 /// reach. Each pause is twice as long as the previous one, because the followers' timeouts grow.
 fn binds_minority(raft: &Raft, state: &State) -> bool {
-    let silence = majority_silence(raft).filter(|it| *it > state.timeouts.majority_silence());
+    let silence = majority_silence(raft, state);
+    let silence = silence.filter(|silence| *silence > state.timeouts.majority_silence());
     let Some(pause) = silence.map(|silence| (silence / 2).min(PAUSE_MAX)) else {
         return false;
     };
@@ -200,7 +201,7 @@ async fn campaign(raft: &Raft, vote: Vote) -> bool {
 }
 
 /// Returns how long ago a majority of the voters last confirmed this node, if it is the leader.
-pub(super) fn majority_silence(raft: &Raft) -> Option<Duration> {
+pub(super) fn majority_silence(raft: &Raft, state: &State) -> Option<Duration> {
     let metrics = raft.metrics();
     let now = metrics.borrow_watched();
     if now.state != ServerState::Leader {
@@ -209,13 +210,16 @@ pub(super) fn majority_silence(raft: &Raft) -> Option<Duration> {
     if now.membership_config.voter_ids().eq([now.id]) {
         return Some(Duration::ZERO);
     }
-    Some(now.last_quorum_acked?.into_inner().elapsed())
+    // The engine counts only responses to AppendEntries. Until a majority has sent one, the last
+    // confirmation is the election.
+    let acknowledged = now.last_quorum_acked.map(|at| at.into_inner().elapsed());
+    acknowledged.or_else(|| state.leader_watch.time_since_vote())
 }
 
 /// Whether this node is a leader whose majority has been silent for longer than `limit`. An entry
 /// that it appended might be committed much later, or never.
-pub(super) fn has_lost_majority(raft: &Raft, limit: Duration) -> bool {
-    majority_silence(raft).is_some_and(|silence| silence > limit)
+pub(super) fn has_lost_majority(raft: &Raft, state: &State, limit: Duration) -> bool {
+    majority_silence(raft, state).is_some_and(|silence| silence > limit)
 }
 
 pub(super) fn leads(raft: &Raft) -> bool {

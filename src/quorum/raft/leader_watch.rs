@@ -127,6 +127,15 @@ impl LeaderWatch {
         result
     }
 
+    /// Returns how long ago this node last saved its vote. A leader does that when it is elected.
+    pub(super) fn time_since_vote(&self) -> Option<Duration> {
+        match self.vote.get() {
+            VoteFlush::None => None,
+            VoteFlush::Running => Some(Duration::ZERO),
+            VoteFlush::Done { at, .. } => Some(at.elapsed()),
+        }
+    }
+
     /// Returns when the leader times out, if this node has one.
     pub(super) fn leader_deadline(&self) -> Option<Instant> {
         let last_contact = if self.requests_in_progress.get() > 0 {

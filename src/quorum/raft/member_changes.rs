@@ -313,7 +313,11 @@ impl MembershipChanger {
         change: ChangeMembers<u64, BasicNode>,
         retain: bool,
     ) -> Result<(), MemberError> {
-        if elections::has_lost_majority(&self.raft, self.state.timeouts.voter_silence()) {
+        if elections::has_lost_majority(
+            &self.raft,
+            &self.state,
+            self.state.timeouts.voter_silence(),
+        ) {
             return Err(MemberError::NotLeader { leader: None });
         }
         match self.raft.change_membership(change, retain).await {

@@ -157,7 +157,7 @@ async fn change_members(
     change: ChangeMembers<u64, BasicNode>,
 ) -> Result<(), String> {
     let no_majority = || "a majority of the voters does not follow this node".to_owned();
-    if elections::has_lost_majority(raft, state.timeouts.voter_silence()) {
+    if elections::has_lost_majority(raft, state, state.timeouts.voter_silence()) {
         return Err(no_majority());
     }
     match raft.change_membership(change, true).await {

@@ -158,7 +158,7 @@ impl RequestHandler {
     fn has_leader(&self, candidate: Vote) -> bool {
         let watch = &self.state.leader_watch;
         watch.note_candidate(candidate.leader_id);
-        let is_confirmed = elections::majority_silence(&self.raft)
+        let is_confirmed = elections::majority_silence(&self.raft, &self.state)
             .is_some_and(|silence| silence < self.state.timeouts.voter_silence());
         is_confirmed || watch.leader_deadline() > Some(Instant::now())
     }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::cluster::{Cluster, seeds, simulate, wait};
+use milena_wire::model::BrokerId;
 
 fn ms(ms: u64) -> Duration {
     Duration::from_millis(ms)
@@ -130,6 +131,40 @@ fn a_leader_that_reaches_only_a_minority_lets_the_others_elect() {
             cluster.start(late);
             wait(25_000).await;
             assert_ne!(cluster.leader(ms(0)).await, leader, "seed {seed}");
+        });
+    }
+}
+
+/// Waits until one of these nodes has won an election, which may be before it announces that.
+async fn winner(cluster: &Cluster, candidates: &[i32]) -> i32 {
+    for _ in 0..60_000 {
+        for id in candidates {
+            if cluster.describe(*id).await.leader == Some(BrokerId(*id)) {
+                return *id;
+            }
+        }
+        wait(1).await;
+    }
+    panic!("none of {candidates:?} has won an election");
+}
+
+#[test]
+fn a_leader_that_never_reaches_its_majority_lets_the_others_elect() {
+    for seed in seeds(3) {
+        simulate(seed, async |mut cluster| {
+            let dead = cluster.form(5).await;
+            cluster.commit(1).await;
+            cluster.network.set_round_trip(ms(40));
+            cluster.crash(dead).await;
+            let mut running = Vec::from_iter((1..=5).filter(|id| *id != dead));
+            let leader = winner(&cluster, &running).await;
+            running.retain(|id| *id != leader);
+            // The links break before its first request arrives. Only one follower remains.
+            for unreached in &running[1..] {
+                cluster.network.cut(leader, *unreached);
+            }
+            assert_ne!(cluster.leader(ms(25_000)).await, leader, "seed {seed}");
+            cluster.commit(2).await;
         });
     }
 }
