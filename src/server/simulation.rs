@@ -65,6 +65,9 @@
 //! Invariant: a simulated broker's behaviour does not depend on the host machine, its load or its
 //! clock.
 
+// Only the trials use the hooks that are compiled for tests.
+#![cfg_attr(all(test, not(feature = "trials")), allow(dead_code))]
+
 pub mod network;
 mod node;
 mod pause;
@@ -155,4 +158,5 @@ impl Simulation {
 }
 
 #[cfg(test)]
+#[cfg(feature = "trials")]
 mod tests;

@@ -46,6 +46,7 @@ mod retention;
 mod scripts;
 mod server;
 mod service;
+mod simulation;
 mod tiered_reads;
 mod tiering;
 mod tls;
