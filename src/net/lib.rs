@@ -13,6 +13,8 @@
 //! unsent responses and long polls). Another node ([`Peer::Node`]) waits for neither.
 
 mod access_token;
+mod bind_addresses;
+mod connect_race;
 pub mod connection;
 pub mod connector;
 mod credits;
@@ -45,6 +47,7 @@ use milena_telemetry::request_metrics::RequestTimes;
 use milena_wire::protocol::Response;
 
 pub use access_token::issuer_tls_settings;
+pub use bind_addresses::BindAddresses;
 pub use connection::{CloseReason, ConnectionContext, Served, Suspended, serve, serve_in_slot};
 pub use credits::{Charge, Credits};
 pub use error::NetError;

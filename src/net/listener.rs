@@ -4,10 +4,12 @@
 //! accept loop never spins: it pauses when the process is out of file descriptors, and waits for a
 //! connection to close when `max.connections` is reached.
 
+use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
 use std::os::fd::AsFd as _;
 use std::sync::Arc;
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use tokio::net::{TcpListener, TcpSocket};
@@ -47,10 +49,11 @@ impl Default for ListenOptions {
     }
 }
 
-/// A listening port.
+/// A listening port, on one or more addresses.
 #[derive(Debug)]
 pub struct Listener {
-    port: Port,
+    /// One for each address. The port that accepted last is at the end.
+    ports: Vec<Port>,
     address: SocketAddr,
 }
 
@@ -61,6 +64,9 @@ enum Port {
     /// Connections delivered by a simulated network.
     Arriving(mpsc::Receiver<Box<dyn Stream>>),
 }
+
+/// A new connection and its peer's address.
+type Incoming = io::Result<(AcceptedStream, SocketAddr)>;
 
 /// An accepted stream that is not yet registered with the runtime of the thread that will serve it.
 #[derive(Debug)]
@@ -123,7 +129,7 @@ impl Listener {
         };
         match open() {
             Ok((socket, address)) => Ok(Listener {
-                port: Port::Socket(socket),
+                ports: vec![Port::Socket(socket)],
                 address,
             }),
             Err(source) if source.kind() == io::ErrorKind::AddrInUse => {
@@ -140,12 +146,18 @@ impl Listener {
     /// Dropping the listener closes the channel and thereby the port.
     pub fn arriving(address: SocketAddr, connections: mpsc::Receiver<Box<dyn Stream>>) -> Listener {
         Listener {
-            port: Port::Arriving(connections),
+            ports: vec![Port::Arriving(connections)],
             address,
         }
     }
 
-    /// The bound address, including the port that was chosen for port 0.
+    /// Also accepts the connections of `other`.
+    pub(crate) fn merge(mut self, other: Listener) -> Listener {
+        self.ports.extend(other.ports);
+        self
+    }
+
+    /// The first bound address, including the port that was chosen for port 0.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
@@ -186,7 +198,7 @@ impl Listener {
             ));
         }
         quota.room().await;
-        let (stream, mut peer) = match self.port.next().await {
+        let (stream, mut peer) = match poll_fn(|context| self.poll_accept(context)).await {
             Ok(accepted) => accepted,
             Err(error) => {
                 if !concerns_one_client(&error) {
@@ -210,22 +222,34 @@ impl Listener {
         quota.throttle().await;
         Some(Accepted { stream, peer, slot })
     }
+
+    /// Polls the ports in rotation, so that a busy address cannot starve another.
+    fn poll_accept(&mut self, context: &mut Context<'_>) -> Poll<Incoming> {
+        for _ in 0..self.ports.len() {
+            let incoming = self.ports[0].poll_accept(context);
+            self.ports.rotate_left(1);
+            if incoming.is_ready() {
+                return incoming;
+            }
+        }
+        Poll::Pending
+    }
 }
 
 impl Port {
-    async fn next(&mut self) -> io::Result<(AcceptedStream, SocketAddr)> {
+    fn poll_accept(&mut self, context: &mut Context<'_>) -> Poll<Incoming> {
         match self {
             Port::Socket(socket) => {
-                let (stream, peer) = socket.accept().await?;
-                Ok((AcceptedStream::Tcp(stream.into_std()?), peer))
+                let (stream, peer) = ready!(socket.poll_accept(context))?;
+                Poll::Ready(Ok((AcceptedStream::Tcp(stream.into_std()?), peer)))
             }
-            Port::Arriving(connections) => match connections.recv().await {
+            Port::Arriving(connections) => match ready!(connections.poll_recv(context)) {
                 Some(stream) => {
                     let peer = stream.peer_address();
-                    Ok((AcceptedStream::Other(stream), peer))
+                    Poll::Ready(Ok((AcceptedStream::Other(stream), peer)))
                 }
                 // The network was dropped, so no further connection can arrive.
-                None => std::future::pending().await,
+                None => Poll::Pending,
             },
         }
     }
@@ -265,12 +289,27 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn merged_ports_take_turns() {
+        let ports =
+            [(); 2].map(|()| Listener::bind(loopback(), &ListenOptions::default()).unwrap());
+        let [first, second] = ports.each_ref().map(Listener::address);
+        let _clients = [first, first, second, second].map(|to| TcpStream::connect(to).unwrap());
+        let mut listener = ports.into_iter().reduce(Listener::merge).unwrap();
+        let mut order = Vec::new();
+        for _ in 0..4 {
+            let (stream, _) = poll_fn(|cx| listener.poll_accept(cx)).await.unwrap();
+            order.extend(stream.into_transport().unwrap().local_address());
+        }
+        assert_eq!(order, [first, second, first, second]);
+    }
+
+    #[tokio::test]
     async fn little_is_queued_for_a_client_that_does_not_read() {
         let listener = Listener::bind(loopback(), &ListenOptions::default()).expect("a free port");
         let client = TcpSocket::new_v4().expect("a socket");
         client.set_recv_buffer_size(16 << 10).expect("a size");
         let _client = client.connect(listener.address()).await.expect("accepted");
-        let Port::Socket(socket) = listener.port else {
+        let Port::Socket(socket) = &listener.ports[0] else {
             unreachable!("the port is real");
         };
         let (server, _) = socket.accept().await.expect("accepted");

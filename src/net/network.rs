@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use tokio::net::{TcpStream, lookup_host};
 
+use super::connect_race::connect_to_any;
 use super::error::NetError;
 use super::listener::{ListenOptions, Listener};
 use super::transport::Transport;
@@ -20,12 +21,12 @@ pub type Connecting = Pin<Box<dyn Future<Output = io::Result<Transport>> + Send>
 
 /// Resolves names, opens listeners and makes outgoing connections.
 pub trait Network: Send + Sync {
-    /// Resolves a local host name or address to a bind address. It blocks, so it is meant for
-    /// startup and administrative operations.
+    /// Returns all addresses of a host name. It blocks, so it is meant for startup and
+    /// administrative operations.
     ///
     /// # Errors
     /// If the name cannot be resolved.
-    fn resolve(&self, host: &str, port: u16) -> io::Result<SocketAddr>;
+    fn resolve(&self, host: &str, port: u16) -> io::Result<Vec<SocketAddr>>;
 
     /// Opens a listener; port 0 lets the network choose. Requires a tokio runtime.
     ///
@@ -48,11 +49,8 @@ pub trait Network: Send + Sync {
 pub struct SystemNetwork;
 
 impl Network for SystemNetwork {
-    fn resolve(&self, host: &str, port: u16) -> io::Result<SocketAddr> {
-        or_loopback((host, port).to_socket_addrs(), host, port)?
-            .into_iter()
-            .next()
-            .ok_or_else(|| io::Error::other("the name resolves to no address"))
+    fn resolve(&self, host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+        or_loopback((host, port).to_socket_addrs(), host, port)
     }
 
     fn listen(&self, address: SocketAddr, options: &ListenOptions) -> Result<Listener, NetError> {
@@ -63,7 +61,7 @@ impl Network for SystemNetwork {
         let host = host.to_owned();
         Box::pin(async move {
             let addresses = or_loopback(lookup_host((host.clone(), port)).await, &host, port)?;
-            let stream = TcpStream::connect(addresses.as_slice()).await?;
+            let stream = connect_to_any(addresses, TcpStream::connect).await?;
             stream.set_nodelay(true)?;
             Ok(Transport::Tcp(stream))
         })
@@ -105,10 +103,10 @@ mod tests {
     #[tokio::test]
     async fn the_system_network_resolves_and_connects_by_name() {
         let network = SystemNetwork;
-        let address = network
+        let addresses = network
             .resolve("localhost", 0)
             .expect("every machine has it");
-        let listener = std::net::TcpListener::bind(address).expect("a free port");
+        let listener = std::net::TcpListener::bind(&*addresses).expect("a free port");
         let port = listener.local_addr().expect("bound").port();
         let connected = network.connect("localhost", port).await;
         let (accepted, _) = listener.accept().expect("a connection");

@@ -72,7 +72,7 @@ impl NodeNetwork {
 }
 
 impl Network for NodeNetwork {
-    fn resolve(&self, host: &str, port: u16) -> io::Result<SocketAddr> {
+    fn resolve(&self, host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
         self.network.resolve(host, port)
     }
 

@@ -111,7 +111,7 @@ impl SaslNetwork {
 }
 
 impl Network for SaslNetwork {
-    fn resolve(&self, host: &str, port: u16) -> io::Result<SocketAddr> {
+    fn resolve(&self, host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
         self.network.resolve(host, port)
     }
 
@@ -256,7 +256,7 @@ mod tests {
     struct Pipe(Mutex<Option<DuplexStream>>);
 
     impl Network for Pipe {
-        fn resolve(&self, _: &str, _: u16) -> io::Result<SocketAddr> {
+        fn resolve(&self, _: &str, _: u16) -> io::Result<Vec<SocketAddr>> {
             unreachable!("the client does not listen")
         }
 

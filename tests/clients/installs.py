@@ -7,6 +7,7 @@ import hashlib
 import os
 import pathlib
 import shutil
+import socket
 import subprocess
 import sys
 import tempfile
@@ -41,7 +42,7 @@ RANDOM_REQUESTS = [*OPEN_AUTHORIZER, *QUICK_LAG, "super.users=User:ANONYMOUS", "
 CORE = ["librdkafka", "java", "durability", "failover", "transactions"]
 # Suites that need a cluster, and suites that talk to a single broker regardless of leadership.
 FOR_CLUSTERS = ["health", "lag-cluster", "failover", "rolling", "membership", "controllers", "share-cluster", "random-requests-cluster"]
-FOR_ONE_BROKER = ["lag", "problems", "unattended", "operations", "ephemeral", "recovery", "runbooks", "ask", "waits", "importing", "mirrors", "sasl", "tls", "logins", "commands", "console", "tiering",
+FOR_ONE_BROKER = ["lag", "problems", "unattended", "operations", "ephemeral", "dual-stack", "recovery", "runbooks", "ask", "waits", "importing", "mirrors", "sasl", "tls", "logins", "commands", "console", "tiering",
                   "tier-stores", "cloud-identities", "tier-recovery", "hold", "healing", "slowness", "access", "console-access", "registry", "random-requests"]
 # Checks that assume a single broker, by suite. They are skipped on a cluster.
 CHECKS_FOR_ONE_BROKER = {
@@ -344,6 +345,17 @@ def with_volumes(program: str) -> tuple[list[str], dict[str, str]]:
     return ["unshare", "--mount", python(), str(SUITES_DIR / program)], {}
 
 
+def dual_stack() -> tuple[list[str], dict[str, str]]:
+    """The suite gets a mount namespace, in which it replaces the hosts file."""
+    try:
+        with socket.socket(socket.AF_INET6) as probe:
+            probe.bind(("::1", 0))
+    except OSError:
+        raise Missing("needs IPv6 on the loopback interface") from None
+    command, environment = with_jars("dual_stack")()
+    return ["unshare", "--map-root-user", "--mount", *command], environment
+
+
 def healing() -> tuple[list[str], dict[str, str]]:
     debian("faketime")
     return with_volumes("healing.py")
@@ -469,6 +481,7 @@ SUITES = {
     "acls": with_jars("acls"),
     "controllers": with_jars("controllers"),
     "client-metrics": with_jars("client_metrics"),
+    "dual-stack": dual_stack,
     "recovery": script("recovery"),
     "runbooks": lambda: with_volumes("runbooks.py"),
     "healing": healing,

@@ -51,7 +51,7 @@ impl NodeFaults {
 }
 
 impl Network for NodeFaults {
-    fn resolve(&self, host: &str, port: u16) -> io::Result<SocketAddr> {
+    fn resolve(&self, host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
         SystemNetwork.resolve(host, port)
     }
 

@@ -28,7 +28,7 @@ struct Pipes {
 }
 
 impl Network for Pipes {
-    fn resolve(&self, _: &str, _: u16) -> std::io::Result<SocketAddr> {
+    fn resolve(&self, _: &str, _: u16) -> std::io::Result<Vec<SocketAddr>> {
         unreachable!("the connector does not listen")
     }
 

@@ -33,7 +33,7 @@ impl ScriptedServer {
 }
 
 impl Network for ScriptedServer {
-    fn resolve(&self, _: &str, _: u16) -> io::Result<SocketAddr> {
+    fn resolve(&self, _: &str, _: u16) -> io::Result<Vec<SocketAddr>> {
         unreachable!("the client does not listen")
     }
 

@@ -138,7 +138,7 @@ impl TlsNetwork {
 }
 
 impl Network for TlsNetwork {
-    fn resolve(&self, host: &str, port: u16) -> io::Result<SocketAddr> {
+    fn resolve(&self, host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
         self.inner.resolve(host, port)
     }
 

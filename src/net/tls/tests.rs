@@ -81,7 +81,7 @@ pub(super) fn settings(
 pub(super) struct OnePipe(pub(super) Mutex<Option<DuplexStream>>);
 
 impl Network for OnePipe {
-    fn resolve(&self, _: &str, _: u16) -> std::io::Result<std::net::SocketAddr> {
+    fn resolve(&self, _: &str, _: u16) -> std::io::Result<Vec<std::net::SocketAddr>> {
         Err(std::io::ErrorKind::Unsupported.into())
     }
 

@@ -141,7 +141,7 @@ struct RacingNetwork {
 }
 
 impl Network for RacingNetwork {
-    fn resolve(&self, host: &str, port: u16) -> io::Result<SocketAddr> {
+    fn resolve(&self, host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
         self.inner.resolve(host, port)
     }
 

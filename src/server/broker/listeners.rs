@@ -4,7 +4,6 @@
 //! after its port is bound. Connections are accepted only after it is advertised; until then they
 //! wait in the kernel's backlog.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 use actix::prelude::*;
@@ -18,7 +17,7 @@ use milena_api::connection::IN_PROCESS;
 use milena_config::{Listener as ListenerConfig, ServerConfig};
 use milena_metadata::Endpoint;
 use milena_net::listener::{ListenOptions, Listener};
-use milena_net::{ConnectionQuota, Network, Shutdown};
+use milena_net::{BindAddresses, ConnectionQuota, Network, Shutdown};
 use milena_telemetry::warnings::RateLimitedWarnings;
 use milena_wire::model::BrokerId;
 
@@ -91,16 +90,14 @@ impl Listeners {
             reason: reason.to_owned(),
         };
         let (host, port) = host_and_port(address).ok_or_else(|| refused("expected host:port"))?;
-        let resolved = self
-            .network
-            .resolve(host, port)
+        let addresses = BindAddresses::resolve(&*self.network, host, port)
             .map_err(|error| refused(&error.to_string()))?;
-        if resolved.ip().is_unspecified() {
+        if addresses.is_wildcard() {
             return Err(refused(
                 "a wildcard address cannot be advertised to clients; use an address of this machine",
             ));
         }
-        let listener = self.network.listen(resolved, &self.options)?;
+        let listener = addresses.listen(&*self.network, &self.options)?;
         let endpoint = Endpoint {
             listener: self.listening.new_name(),
             host: host.to_owned(),
@@ -141,26 +138,20 @@ pub(super) fn bind(
 ) -> Result<Vec<Listener>, StartError> {
     let options = options(config);
     let bind = |listener: &ListenerConfig| {
-        let source = |source| StartError::Listener {
+        let unknown_host = |error: std::io::Error| StartError::Host {
+            listener: listener.to_string(),
+            reason: error.to_string(),
+        };
+        let not_opened = |source| StartError::Listener {
             listener: listener.to_string(),
             source,
         };
-        let address = resolve(listener, network)?;
-        network.listen(address, &options).map_err(source)
+        BindAddresses::resolve(network, &listener.bind.host, listener.bind.port)
+            .map_err(unknown_host)?
+            .listen(network, &options)
+            .map_err(not_opened)
     };
     listeners.iter().map(bind).collect()
-}
-
-fn resolve(listener: &ListenerConfig, network: &dyn Network) -> Result<SocketAddr, StartError> {
-    let host = match listener.bind.host.as_str() {
-        "" => "::",
-        host => host,
-    };
-    let failed = |error: std::io::Error| StartError::Host {
-        listener: listener.to_string(),
-        reason: error.to_string(),
-    };
-    network.resolve(host, listener.bind.port).map_err(failed)
 }
 
 /// Returns the endpoints to advertise: each listener with its bound port, plus the in-process

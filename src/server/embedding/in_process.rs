@@ -114,7 +114,7 @@ pub(crate) struct InProcessNetwork {
 }
 
 impl Network for InProcessNetwork {
-    fn resolve(&self, host: &str, port: u16) -> io::Result<SocketAddr> {
+    fn resolve(&self, host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
         self.in_process.network.resolve(host, port)
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use milena_config::Address;
 use milena_net::listener::{ListenOptions, Listener};
-use milena_net::{Network, Shutdown};
+use milena_net::{BindAddresses, Network, Shutdown};
 
 /// The delay before retrying to bind the port.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
@@ -52,17 +52,10 @@ impl HttpPort {
     }
 
     fn try_bind(&self) -> Result<Listener, String> {
-        let host = match self.address.host.as_str() {
-            "" => "::",
-            host => host,
-        };
-        let address = self
-            .network
-            .resolve(host, self.address.port)
-            .map_err(|error| format!("{}: {error}", self.address))?;
-        let listener = self
-            .network
-            .listen(address, &ListenOptions::default())
+        let network = &*self.network;
+        let listener = BindAddresses::resolve(network, &self.address.host, self.address.port)
+            .map_err(|error| format!("{}: {error}", self.address))?
+            .listen(network, &ListenOptions::default())
             .map_err(|error| error.to_string())?;
         let _ = self.bound.set(listener.address());
         Ok(listener)

@@ -276,10 +276,10 @@ impl SimulatedHost {
 }
 
 impl Network for SimulatedHost {
-    fn resolve(&self, host: &str, port: u16) -> io::Result<SocketAddr> {
+    fn resolve(&self, host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
         let state = self.network.lock();
         let id = state.find(self.id, host)?;
-        Ok(SocketAddr::new(state.address(id), port))
+        Ok(vec![SocketAddr::new(state.address(id), port)])
     }
 
     fn listen(

@@ -26,7 +26,7 @@ impl ProxyNetwork {
 }
 
 impl Network for ProxyNetwork {
-    fn resolve(&self, host: &str, port: u16) -> io::Result<SocketAddr> {
+    fn resolve(&self, host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
         self.network.resolve(host, port)
     }
 

@@ -114,7 +114,7 @@ struct ScriptedNetwork {
 const PAUSE: char = '~';
 
 impl Network for ScriptedNetwork {
-    fn resolve(&self, _: &str, _: u16) -> io::Result<SocketAddr> {
+    fn resolve(&self, _: &str, _: u16) -> io::Result<Vec<SocketAddr>> {
         unreachable!("the store does not listen")
     }
 

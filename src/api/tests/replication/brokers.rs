@@ -417,7 +417,7 @@ impl BrokerProcess {
     }
 
     fn listen(&self, gateway: Gateway) {
-        let address = self.network.resolve(&name_of(self.id), PORT).unwrap();
+        let address = self.network.resolve(&name_of(self.id), PORT).unwrap()[0];
         let listener = self.network.listen(address, &ListenOptions::default());
         let limits = QuotaLimits {
             total: 1000,

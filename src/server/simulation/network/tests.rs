@@ -18,7 +18,7 @@ pub(super) fn millis(range: RangeInclusive<u64>) -> RangeInclusive<Duration> {
 
 /// Listens on `PORT` and returns the accepted connections.
 pub(super) fn listen(host: &SimulatedHost) -> mpsc::UnboundedReceiver<Transport> {
-    let address = host.resolve("localhost", PORT).expect("localhost resolves");
+    let address = host.resolve("localhost", PORT).expect("localhost resolves")[0];
     let listener = host
         .listen(address, &ListenOptions::default())
         .expect("the port is free");
@@ -232,8 +232,8 @@ async fn a_connection_made_through_a_stale_name_stays_with_the_wrong_host() {
     let client = network.host("a");
     let _right_port = listen(&network.host("b"));
     let mut wrong_port = listen(&network.host("c"));
-    let right = client.resolve("b", PORT).expect("a known name");
-    let wrong = client.resolve("c", PORT).expect("a known name");
+    let right = client.resolve("b", PORT).expect("a known name")[0];
+    let wrong = client.resolve("c", PORT).expect("a known name")[0];
     for restore in [SimulatedNetwork::restore_names, SimulatedNetwork::heal] {
         network.misdirect("b", "c");
         let mut stale = client.open("b", PORT).await.expect("c listens");
