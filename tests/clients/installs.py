@@ -22,7 +22,7 @@ PYTHONPATH = f"{SUITES_DIR}:{HERE}"
 PYTHON_PACKAGES = ["confluent-kafka==2.16.1", "kafka-python==3.0.12", "aiokafka==0.14.0", "lz4==4.4.5", "python-snappy==0.7.3",
                    "zstandard==0.25.0", "cramjam==2.14.0"]
 KAFKAJS = "2.2.4"
-PREVIOUS_RELEASE = "4812f578"
+PREVIOUS_RELEASE = "0116a68b"
 
 # Server settings that suites need; all others keep their defaults. {data} expands to the server's DATA_DIR.
 # Session timeouts are short enough for a check to wait for them.
@@ -435,15 +435,13 @@ def connect():
 def upgrade() -> tuple[list[str], dict[str, str]]:
     """Build the previous release from the repository's history. Its binary stays in the cache."""
     binary = CACHE / f"milena-{PREVIOUS_RELEASE}"
-    # Brokers of the previous release can make a current librdkafka hang; see docs/operations/upgrading.md.
-    interpreter = python("upgrade-python", ["confluent-kafka==2.8.2"])
     if not binary.exists():
         with tempfile.TemporaryDirectory() as source:
             quiet(["git", "archive", "--output", f"{source}/source.tar", PREVIOUS_RELEASE], cwd=HERE.parents[1])
             quiet(["tar", "-xf", "source.tar"], cwd=source)
             build(["cargo", "build", "--locked", "--release", "--target-dir=target"], cwd=source)
             shutil.move(f"{source}/target/release/milena", binary)
-    return [interpreter, str(SUITES_DIR / "upgrade.py")], {"PREVIOUS_BIN": str(binary), "SHARE_PYTHON": python()}
+    return [python(), str(SUITES_DIR / "upgrade.py")], {"PREVIOUS_BIN": str(binary)}
 
 
 # The longest suites come first, so that concurrent runs end together.

@@ -2,12 +2,14 @@
 import itertools
 import os
 import pathlib
+import re
+import sys
 import threading
 
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 
 import harness
-from checks import check, equal, finish, has, true
+from checks import check, equal, finish, true
 from harness import wait_for_value, wait_until
 from operator_tools import HEALTH, WAIT, milena, milena_json
 from retriable import retried
@@ -90,6 +92,30 @@ def replace(number: int, binary: str) -> None:
     await_progress()
 
 
+def quorum_leader(address: str) -> Node | None:
+    status = milena(address, "quorum", "describe", "--status", status=None).stdout
+    leader = re.search(r"LeaderId:\s+(\d)", status)
+    return cluster.nodes[int(leader[1]) - 1] if leader else None
+
+
+def elect_across_releases() -> None:
+    """Kill the quorum's leader until each release has won an election with the vote of the other."""
+    winners = set()
+    for _ in range(40):
+        milena(ALL, *HEALTH, *WAIT)
+        killed = quorum_leader(ALL)
+        voters = [node for node in cluster.nodes if node is not killed]
+        killed.kill()
+        wait_until("another voter leads", lambda voters=voters: quorum_leader(voters[0].bootstrap) in voters)
+        if voters[0].binary != voters[1].binary:
+            winners.add(quorum_leader(voters[0].bootstrap).binary)
+        killed.start()
+        if winners == {OLD, NEW}:
+            break
+    equal(winners, {OLD, NEW}, "the winners")
+    await_progress()
+
+
 cluster = harness.Cluster("cluster", SETTINGS, Node)
 ALL = cluster.addresses
 cluster.start()
@@ -102,8 +128,7 @@ committed: list[str] = []
 ending = threading.Event()
 group = Consumer({"bootstrap.servers": ALL, "group.id": "positions", "log_level": 0})
 worker = harness.Process("the share consumer", pathlib.Path("worker.log"))
-worker.launch(["env", f"BROKERS={ALL}", os.environ["SHARE_PYTHON"],
-               pathlib.Path(__file__).with_name("share_worker.py"), "workers", "events"])
+worker.launch(["env", f"BROKERS={ALL}", sys.executable, pathlib.Path(__file__).with_name("share_worker.py"), "workers", "events"])
 writer = threading.Thread(target=write, daemon=True)
 writer.start()
 
@@ -112,9 +137,10 @@ with check("the previous release commits, uploads and delivers records"):
 for step, (number, binary) in enumerate(STEPS, 1):
     with check(f"step {step}: that continues after node {number} is {'upgraded' if binary == NEW else 'rolled back'}"):
         replace(number, binary)
+    if step == 1:
+        with check("voters of both releases elect each other"):
+            elect_across_releases()
 with check("that continues at the highest feature levels"):
-    rule = ("configs", "--alter", "--broker-defaults", "--add-config", "milena.topic.policy.partitions.max=100")
-    true("milena.metadata.version=5" in milena(ALL, *rule, status=1).text, "a rule is refused without naming its level")
     milena(ALL, "features", "upgrade", "--feature=milena.metadata.version=6", "--feature=share.version=2", "--feature=streams.version=1")
     await_progress()
 ending.set()
@@ -144,7 +170,7 @@ print(f"{len(stored)} records")
 worker.kill()
 cluster.kill()
 
-with check("the previous release refuses a directory with a journal, and opens it after a clean shutdown"):
+with check("the previous release replays the journal that this one leaves in a crash"):
     node = Node("single", ["log.flush.interval.messages=1"])
     node.start()
     milena(node.bootstrap, "topics", "create", "orders", "--partitions", 20)
@@ -154,13 +180,6 @@ with check("the previous release refuses a directory with a journal, and opens i
     milena(node.bootstrap, "perf", "produce", "--topic", "orders", "--num-records", 20_000, "--record-size", 100,
            "--key-distribution", "range", "--record-key-range", 1000)
     node.kill()
-    node.binary = OLD
-    node.spawn()
-    true(node.wait_for_exit() != 0, "the previous release has exited with status 0")
-    has(node.output(), "start Milena 0.3 or later once and stop it cleanly")
-    node.binary = NEW
-    node.start()
-    node.stop()
     node.binary = OLD
     node.start()
     equal(len(milena(node.bootstrap, "consume", "orders", "--from-beginning", "--until-end", "--format=%o ").stdout.split()), 20_000)
