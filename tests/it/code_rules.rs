@@ -110,24 +110,48 @@ fn modules_and_unit_tests_have_one_layout() {
     );
 }
 
-#[test]
-fn the_architecture_page_names_every_crate_and_dependency() {
+/// Returns the name and the version requirement of each dependency of the workspace.
+fn dependencies() -> Vec<(String, String)> {
     let manifest = fs::read_to_string("Cargo.toml").expect("readable");
-    let page = fs::read_to_string("ARCHITECTURE.md").expect("readable");
-    let names: Vec<&str> = manifest
+    let dependencies: Vec<_> = manifest
         .lines()
         .skip_while(|line| *line != "[workspace.dependencies]")
         .skip(1)
         .take_while(|line| !line.starts_with('['))
         .filter_map(|line| line.split_once(" = "))
-        .map(|(name, _)| name)
+        .map(|(name, value)| {
+            let version = value
+                .rsplit("version = ")
+                .next()
+                .and_then(|rest| rest.split('"').nth(1));
+            (name.to_owned(), version.expect("a version").to_owned())
+        })
         .collect();
-    assert!(names.contains(&"tokio"), "no dependencies were found");
-    let missing: Vec<&str> = names
-        .into_iter()
-        .filter(|name| !page.contains(&format!("`{name}`")))
-        .collect();
+    assert!(dependencies.iter().any(|(name, _)| name == "tokio"));
+    dependencies
+}
+
+#[test]
+fn the_architecture_page_names_every_crate_and_dependency() {
+    let page = fs::read_to_string("ARCHITECTURE.md").expect("readable");
+    let mut missing = dependencies();
+    missing.retain(|(name, _)| !page.contains(&format!("`{name}`")));
     assert!(missing.is_empty(), "not in ARCHITECTURE.md: {missing:?}");
+}
+
+#[test]
+fn no_dependency_may_be_older_than_its_locked_version() {
+    let lock = fs::read_to_string("Cargo.lock").expect("readable");
+    let mut untested = dependencies();
+    untested.retain(|(name, version)| {
+        let version = version.trim_start_matches('=');
+        let entry = |end| format!("name = \"{name}\"\nversion = \"{version}{end}");
+        !lock.contains(&entry('"')) && !lock.contains(&entry('+'))
+    });
+    assert!(
+        untested.is_empty(),
+        "require the versions of Cargo.lock in place of {untested:?}"
+    );
 }
 
 fn first_word(text: &str) -> Option<&str> {
