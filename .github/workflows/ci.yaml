@@ -7,6 +7,9 @@ on:
     tags: ["v*"]
   pull_request:
   workflow_dispatch:
+  # A new version of a dependency can break programs that use Milena, without a commit of ours.
+  schedule:
+    - cron: "17 4 * * 1"
 
 permissions:
   contents: read
@@ -28,6 +31,7 @@ env:
 
 jobs:
   checks:
+    if: github.event_name != 'schedule'
     runs-on: ubuntu-24.04
     timeout-minutes: 150
     steps:
@@ -59,7 +63,20 @@ jobs:
       - run: .ci/full clients overload-short
         if: github.event_name != 'pull_request'
 
+  hosts:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    env:
+      # A new user has the newest compiler, too.
+      RUSTUP_TOOLCHAIN: stable
+    steps:
+      - uses: actions/checkout@v5
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
+      - run: .ci/full hosts
+
   minimum-rust:
+    if: github.event_name != 'schedule'
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     steps:
@@ -73,6 +90,7 @@ jobs:
           cargo test --locked --no-fail-fast
 
   macos:
+    if: github.event_name != 'schedule'
     runs-on: macos-15
     timeout-minutes: 90
     steps:
@@ -81,7 +99,7 @@ jobs:
       - run: ulimit -n 10240 && cargo test --locked --no-fail-fast
 
   packages:
-    if: github.event_name != 'pull_request'
+    if: github.event_name != 'pull_request' && github.event_name != 'schedule'
     runs-on: ubuntu-24.04
     timeout-minutes: 200
     steps:
