@@ -16,6 +16,7 @@ use milena_wire::model::{LeaderEpoch, Offset, Timestamp};
 use milena_wire::record::{BatchHeader, ValidBatch, batches, verify_crc};
 
 use super::Log;
+use super::truncate::cut_durably;
 use super::view::RecentBatch;
 
 /// The size of the prefix that the broker rewrites: base offset, length and leader epoch.
@@ -281,7 +282,7 @@ impl Log {
         size: u64,
         error: StorageError,
     ) -> StorageError {
-        if !error.is_out_of_space() || log.truncate(size).is_err() {
+        if !error.is_out_of_space() || self.remove_partial_write(log, size).is_err() {
             self.poisoned = true;
             return error;
         }
@@ -289,6 +290,20 @@ impl Log {
             active.allocated = size;
         }
         error
+    }
+
+    /// Truncates the file to `size`. If the write left any bytes, this blocks until that is durable:
+    /// a power loss could otherwise restore the rejected batches in place of later ones.
+    fn remove_partial_write(&self, log: &dyn DiskFile, size: u64) -> Result<(), StorageError> {
+        let length = log.length()?;
+        if length <= size {
+            return log.truncate(size);
+        }
+        let cut = || cut_durably(log, size, length);
+        match &self.journal {
+            Some(link) => link.flush(cut),
+            None => cut(),
+        }
     }
 
     /// Makes a written batch visible to readers and updates the indexes and producer state.

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::StorageError;
-use crate::disk::copy_tail;
+use crate::disk::{DiskFile, copy_tail};
 use crate::index_file::IndexEntry;
 use crate::offset_index::{self, OffsetEntry};
 use crate::producer_state::delete_snapshots;
@@ -261,12 +261,7 @@ impl Log {
         // their index entries, which recovery trusts below the recovery point.
         index.sync_data()?;
         times.sync_data()?;
-        if position < segment.size {
-            log.truncate(position + recovery::TRUNCATION_MARK_BYTES)?;
-            log.sync_data()?;
-        }
-        log.truncate(position)?;
-        log.sync_data()
+        cut_durably(&*log, position, segment.size)
     }
 
     /// Returns a segment's largest timestamp, given the last entry of its time index. Recovery reads
@@ -343,4 +338,18 @@ impl Log {
         }
         Ok(())
     }
+}
+
+/// Truncates a log file of `length` bytes to `position`, so that a power loss cannot undo it.
+pub(super) fn cut_durably(
+    log: &dyn DiskFile,
+    position: u64,
+    length: u64,
+) -> Result<(), StorageError> {
+    if position < length {
+        log.truncate(position + recovery::TRUNCATION_MARK_BYTES)?;
+        log.sync_data()?;
+    }
+    log.truncate(position)?;
+    log.sync_data()
 }

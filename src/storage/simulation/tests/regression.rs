@@ -312,3 +312,23 @@ fn the_start_offset_of_a_log_without_a_directory_does_not_apply_to_its_later_rec
     let script = script_with_any_journal(172_881_168_488);
     assert_eq!(run(&script, InjectedBug::Nothing), Ok(()));
 }
+
+#[test]
+fn batches_that_a_full_disk_rejected_do_not_return_after_a_power_loss() {
+    for disk in 0..100 {
+        let steps = [
+            append(0, 0, 1),
+            CleanStop { together: false },
+            LimitSpace { bytes: 300 },
+            // The disk has room for some of these batches, but the log is given only the first again.
+            Run {
+                log: 0,
+                producer: 0,
+                batches: 6,
+                bytes: 40,
+            },
+            Crash(PowerLoss),
+        ];
+        assert_passes(disk, SETTINGS, &steps);
+    }
+}
