@@ -133,6 +133,8 @@ pub struct Log {
     topic_id: Option<TopicId>,
     random: u64,
     poisoned: bool,
+    /// Whether a full disk has cut a write short, and no write has succeeded since.
+    was_cut_short: bool,
     /// Incremented by each truncation, which invalidates flushes that started earlier.
     generation: u64,
     /// For a copy: the generation of the original log that its batches came from.
@@ -282,6 +284,7 @@ impl Log {
             topic_id: input.topic_id,
             random,
             poisoned: false,
+            was_cut_short: false,
             generation: 0,
             copied_generation: 0,
             cleanings: 0,

@@ -185,7 +185,8 @@ impl Log {
             self.write_epochs()?;
         }
         let indexed = self.index_abort_marker(header, bytes)?;
-        if let Err(error) = self.write(header, bytes) {
+        let head = head_of(header);
+        if let Err(error) = self.write(&[IoSlice::new(&head), IoSlice::new(body_of(bytes))]) {
             if indexed && !self.poisoned {
                 self.unindex_from(header.base_offset)?;
             }
@@ -219,18 +220,32 @@ impl Log {
         }
     }
 
-    /// Writes one batch to the active segment. After an error, either the file is unchanged or the
-    /// log is poisoned.
-    fn write(&mut self, header: &BatchHeader, bytes: &[u8]) -> Result<(), StorageError> {
+    /// Writes whole batches to the active segment. After an error, either the file is unchanged or
+    /// the log is poisoned.
+    pub(super) fn write(&mut self, slices: &[IoSlice<'_>]) -> Result<(), StorageError> {
+        if self.was_cut_short {
+            self.require_space(slices.iter().map(|slice| slice.len() as u64).sum())?;
+        }
         let (log, position) = self.writable_log()?;
-        let head = head_of(header);
-        let slices = [IoSlice::new(&head), IoSlice::new(body_of(bytes))];
-        log.write_at(&slices, position)
-            .map_err(|error| self.roll_back_write(&*log, position, error))
+        log.write_at(slices, position)
+            .map_err(|error| self.roll_back_write(&*log, position, error))?;
+        self.was_cut_short = false;
+        Ok(())
+    }
+
+    /// Fails unless the disk has room for `bytes`. A full file system still accepts the rest of a
+    /// file's last block, and each removal of such a partial write needs flushes.
+    fn require_space(&self, bytes: u64) -> Result<(), StorageError> {
+        let path = &self.shared.directory;
+        match self.shared.disk.space(path) {
+            Ok(space) if space.free < bytes => Err(StorageError::OutOfSpace { path: path.clone() }),
+            // The write itself reports a broken disk.
+            Ok(_) | Err(_) => Ok(()),
+        }
     }
 
     /// Returns the active segment's file and the write position, preallocating if necessary.
-    pub(super) fn writable_log(&mut self) -> Result<(Arc<dyn DiskFile>, u64), StorageError> {
+    fn writable_log(&mut self) -> Result<(Arc<dyn DiskFile>, u64), StorageError> {
         let Some(active) = &mut self.active else {
             return Err(StorageError::NotFound {
                 path: self.shared.directory.clone(),
@@ -276,7 +291,7 @@ impl Log {
 
     /// Handles a failed write. On a full disk, truncates the file to `size`, which also frees
     /// preallocated blocks. Any other error poisons the log.
-    pub(super) fn roll_back_write(
+    fn roll_back_write(
         &mut self,
         log: &dyn DiskFile,
         size: u64,
@@ -294,11 +309,12 @@ impl Log {
 
     /// Truncates the file to `size`. If the write left any bytes, this blocks until that is durable:
     /// a power loss could otherwise restore the rejected batches in place of later ones.
-    fn remove_partial_write(&self, log: &dyn DiskFile, size: u64) -> Result<(), StorageError> {
+    fn remove_partial_write(&mut self, log: &dyn DiskFile, size: u64) -> Result<(), StorageError> {
         let length = log.length()?;
         if length <= size {
             return log.truncate(size);
         }
+        self.was_cut_short = true;
         let cut = || cut_durably(log, size, length);
         match &self.journal {
             Some(link) => link.flush(cut),

@@ -171,10 +171,7 @@ impl Log {
             self.write_epochs()?;
         }
         let indexed = self.index_abort_marker(first, bytes)?;
-        let (log, position) = self.writable_log()?;
-        let written = log
-            .write_at(&[IoSlice::new(bytes)], position)
-            .map_err(|error| self.roll_back_write(&*log, position, error));
+        let written = self.write(&[IoSlice::new(bytes)]);
         if written.is_err() && indexed && !self.poisoned {
             self.unindex_from(first.base_offset)?;
         }

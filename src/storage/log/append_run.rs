@@ -110,7 +110,6 @@ impl Log {
         run: &[BatchHeader],
         batches: &[(&ValidBatch, LeaderEpoch)],
     ) -> Result<(), StorageError> {
-        let (log, position) = self.writable_log()?;
         let heads: Vec<[u8; HEAD_SIZE]> = run.iter().map(head_of).collect();
         let slices: Vec<IoSlice<'_>> = heads
             .iter()
@@ -119,7 +118,6 @@ impl Log {
                 [IoSlice::new(head), IoSlice::new(body_of(&batch.bytes))]
             })
             .collect();
-        log.write_at(&slices, position)
-            .map_err(|error| self.roll_back_write(&*log, position, error))
+        self.write(&slices)
     }
 }

@@ -61,6 +61,18 @@ fn full_disk_leaves_the_log_unchanged_and_appends_resume_with_space() {
 }
 
 #[test]
+fn only_the_first_partial_write_on_a_full_disk_needs_a_flush() {
+    let (disk, mut log) = failing(LogConfig::default());
+    append(&mut log, "a").unwrap();
+    disk.limit_space(Some(30));
+    assert!(out_of_space(&append(&mut log, "b")));
+    disk.limit_space(Some(30));
+    disk.fail_after(Call::Sync, 0);
+    assert!(out_of_space(&append(&mut log, "b")));
+    assert!(!log.is_poisoned(), "the log was flushed again");
+}
+
+#[test]
 fn a_log_opens_with_no_space_at_all() {
     let (disk, mut log) = failing(LogConfig::default());
     for value in ["a", "b", "c"] {
