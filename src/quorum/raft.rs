@@ -343,6 +343,10 @@ impl Actor for QuorumActor {
             Err(reason) => actor.fail(&reason),
         }));
     }
+
+    fn stopped(&mut self, _: &mut Context<Self>) {
+        self.state.stopped.begin();
+    }
 }
 
 impl Handler<Propose> for QuorumActor {

@@ -30,6 +30,7 @@ use super::state::State;
 use super::stored::{SnapshotHead, StoredEntry, StoredLogId};
 use super::types::{LogId, QuorumTypes, Snapshot, Vote};
 use crate::timeouts::Timeouts;
+use milena_net::Shutdown;
 use milena_wire::codec::CodecError;
 
 /// The timeout of AppendEntries with entries, which includes their transfer and the peer's flush.
@@ -98,6 +99,7 @@ pub(super) struct Network {
     pub(super) vote_requests: Rc<Cell<u64>>,
     /// Notified when a peer rejects this node's log as one from before a recovery.
     superseded: Rc<Notify>,
+    stopped: Shutdown,
     timeouts: Timeouts,
     appends: AppendsInFlight,
 }
@@ -109,6 +111,7 @@ impl Network {
             emptied: Rc::default(),
             vote_requests: Rc::default(),
             superseded: Rc::clone(&state.superseded),
+            stopped: state.stopped.clone(),
             timeouts: state.timeouts.clone(),
             appends: Rc::default(),
         }
@@ -198,9 +201,14 @@ impl Connection {
             .network
             .peers
             .send_request(self.peer, &self.address, bytes);
-        let bytes = timeout(deadline, response)
-            .await
-            .map_err(|_| self.unreachable("the request timed out"))??;
+        let bytes = tokio::select! {
+            biased;
+            // openraft lets its requests run to their end, which would delay the broker's exit.
+            () = self.network.stopped.begun() => Err(self.unreachable("this node has stopped")),
+            response = timeout(deadline, response) => {
+                response.unwrap_or_else(|_| Err(self.unreachable("the request timed out")))
+            }
+        }?;
         match PeerResponse::read(&bytes) {
             Ok(PeerResponse::Emptied(incarnation)) => {
                 let mut emptied = self.network.emptied.borrow_mut();

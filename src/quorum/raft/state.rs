@@ -25,6 +25,7 @@ use crate::timeouts::Timeouts;
 use milena_actors::runtime::probe::{self, Point};
 use milena_metadata::Image;
 use milena_metadata::controller::records_level;
+use milena_net::Shutdown;
 use milena_wire::CollectTree as _;
 
 /// Makes the actor trigger a snapshot.
@@ -70,6 +71,8 @@ pub(super) struct State {
     former_voters: RefCell<BTreeSet<u64>>,
     /// Notified when a peer shows that the quorum was recovered without this node's log.
     pub(super) superseded: Rc<Notify>,
+    /// Begins when the actor has stopped.
+    pub(super) stopped: Shutdown,
 }
 
 /// The leader's bookkeeping for membership changes.
@@ -174,6 +177,7 @@ impl State {
             removed: RefCell::default(),
             former_voters: RefCell::default(),
             superseded: Rc::default(),
+            stopped: Shutdown::new(),
         };
         if let Some(snapshot) = snapshot {
             state.install(snapshot);

@@ -5,7 +5,7 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -21,8 +21,8 @@ use crate::messages::{
 };
 use crate::raft::peer_messages::PeerRequest;
 use crate::raft::{
-    ChangeMember, HandlePeerRequest, MemberError, QuorumActor, QuorumConfig, QuorumDescription,
-    QuorumFailed, QuorumParts, QuorumStatus, Shutdown, voter_id,
+    ChangeMember, HandlePeerRequest, MemberError, Peers, QuorumActor, QuorumConfig,
+    QuorumDescription, QuorumFailed, QuorumParts, QuorumStatus, Shutdown, voter_id,
 };
 use crate::timeouts::Timeouts;
 use milena_actors::runtime::disk_threads::ThreadSource;
@@ -121,6 +121,7 @@ impl Handler<QuorumFailed> for Listener {
 struct Process {
     quorum: Addr<QuorumActor>,
     tasks: JoinHandle<()>,
+    transport: Weak<dyn Peers>,
 }
 
 /// The nodes, disks and network of one simulation.
@@ -180,6 +181,8 @@ impl Cluster {
             events: Rc::clone(&self.events),
         };
         let listener = listener.start();
+        let peers = self.network.of(voter_id(BrokerId(id)));
+        let transport = Rc::downgrade(&peers);
         let quorum = QuorumActor::new(QuorumParts {
             config: QuorumConfig {
                 node_id: BrokerId(id),
@@ -188,7 +191,7 @@ impl Cluster {
             },
             log: QuorumLog::open(disk, "/quorum".into(), 1 << 16).unwrap(),
             disk_thread: Some(disk_thread),
-            peers: self.network.of(voter_id(BrokerId(id))),
+            peers,
             seed,
             subscribers: vec![Subscriber {
                 committed: listener.clone().recipient(),
@@ -202,7 +205,14 @@ impl Cluster {
         drop(inside);
         self.network.join(voter_id(BrokerId(id)), quorum.clone());
         let tasks = actix::spawn(tasks);
-        self.processes.insert(id, Process { quorum, tasks });
+        self.processes.insert(
+            id,
+            Process {
+                quorum,
+                tasks,
+                transport,
+            },
+        );
     }
 
     /// Kills a node and drops the unflushed data of its disk.
@@ -214,6 +224,14 @@ impl Cluster {
         }
         self.events.borrow_mut().leading.remove(&id);
         self.disks[&id].lose_power();
+    }
+
+    /// Stops only the actor, and returns whether a task still uses the transport after `time`.
+    pub(super) async fn uses_transport_after_shutdown(&self, id: i32, time: Duration) -> bool {
+        let process = &self.processes[&id];
+        process.quorum.send(Shutdown).await.unwrap();
+        tokio::time::sleep(time).await;
+        process.transport.strong_count() > 0
     }
 
     /// Shuts a node down cleanly.

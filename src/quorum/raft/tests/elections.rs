@@ -77,6 +77,17 @@ fn a_stopping_leader_transfers_its_leadership() {
 }
 
 #[test]
+fn a_stopped_leader_abandons_its_requests_to_a_silent_voter() {
+    simulate(0, async |mut cluster| {
+        let leader = cluster.form(3).await;
+        cluster.network.cut_off(leader % 3 + 1);
+        cluster.commit(1).await;
+        // The task that reconciles the membership ends in its next round.
+        assert!(!cluster.uses_transport_after_shutdown(leader, ms(600)).await);
+    });
+}
+
+#[test]
 fn a_partitioned_voter_does_not_disrupt_the_leader_when_it_returns() {
     for seed in seeds(3) {
         simulate(seed, async |mut cluster| {
