@@ -35,6 +35,7 @@ impl BindAddresses {
         let (mut addresses, ipv6): (Vec<_>, Vec<_>) = network
             .resolve(host, port)?
             .into_iter()
+            .map(without_ipv4_mapping)
             .partition(SocketAddr::is_ipv4);
         addresses.extend(ipv6);
         if addresses.is_empty() {
@@ -93,6 +94,13 @@ impl BindAddresses {
                 Err(error) => errors.push(error),
             }
         }
+        if let [first, second] = &listeners[..] {
+            log::info!(
+                "the listener on {} also serves {}",
+                first.address(),
+                second.address()
+            );
+        }
         let Some(listener) = listeners.into_iter().reduce(Listener::merge) else {
             return Err(errors.swap_remove(0));
         };
@@ -102,6 +110,12 @@ impl BindAddresses {
         }
         Ok(listener)
     }
+}
+
+/// Converts an address such as `::ffff:127.0.0.1`, which is the same as the IPv4 one.
+fn without_ipv4_mapping(mut address: SocketAddr) -> SocketAddr {
+    address.set_ip(address.ip().to_canonical());
+    address
 }
 
 /// Whether a socket on `bound` accepts connections of the family of `other`.
@@ -166,7 +180,7 @@ mod tests {
 
     fn machine(foreign: &'static [&str], in_use: &'static [&str]) -> Machine {
         Machine {
-            named: &["::1", "127.0.0.1", "127.0.0.1", "127.0.0.2"],
+            named: &["::ffff:127.0.0.1", "::1", "127.0.0.1", "127.0.0.2"],
             foreign,
             in_use,
             ..Machine::default()
