@@ -14,9 +14,11 @@ RUN apt-get update && apt-get install --yes --no-install-recommends \
 WORKDIR /milena
 COPY . .
 ARG MILENA_COMMIT
+# Each compiler needs up to 2 GB. Docker Desktop often has more cores than its memory allows.
 RUN mkdir --parents /files/bin /files/share/doc/milena \
     && packaging/licenses.py "$(rustc --print host-tuple)" /files/share/doc/milena \
-    && CARGO_PROFILE_DIST_DEBUG=false cargo build --locked --profile dist \
+    && jobs=$(awk '/^MemTotal/ { print int($2 / 1800000) }' /proc/meminfo) \
+    && cargo build --locked --profile dist --jobs $((jobs < 1 ? 1 : jobs < $(nproc) ? jobs : $(nproc))) \
     && install --strip target/dist/milena /files/bin
 
 # `--build-context files=DIRECTORY` replaces this stage with an unpacked archive, so that nothing is compiled.
