@@ -260,6 +260,16 @@ impl Machines {
         self.machines[0].handle().unwrap()
     }
 
+    /// Waits until every running node has the metadata that broker 1 has now.
+    pub(super) async fn wait_for_metadata(&self) {
+        let version = self.first().image().version;
+        for node in self.machines.iter().filter_map(Machine::handle) {
+            while node.image().version < version {
+                self.simulation.pass(START_POLL).await;
+            }
+        }
+    }
+
     /// Stops the brokers one after the other, then the dedicated controllers.
     pub(super) async fn stop(&mut self) {
         for machine in &mut self.machines {

@@ -390,6 +390,8 @@ async fn run_plan(simulation: Simulation, plan: Plan, duration: Duration) -> Tri
     if trial.plan.has(Workload::ShareGroup) {
         configure_share_group(&trial).await;
     }
+    // A broker that is behind would deny the new topics, which no broker may do later.
+    machines.wait_for_metadata().await;
     let workloads = start_workloads(&trial);
     machines.run_faults(duration).await;
     trial.is_stopping.set(true);
