@@ -84,6 +84,9 @@ fn engine_config(config: &QuorumConfig) -> Config {
         heartbeat_interval: ENGINE_TIMEOUT_MS,
         election_timeout_min: ENGINE_TIMEOUT_MS + 1,
         election_timeout_max: ENGINE_TIMEOUT_MS + 2,
+        // A follower takes a damaged last entry for an interrupted write, and drops it although it
+        // has acknowledged it. An admitted node has lost all entries. Both need them again.
+        allow_log_reversion: Some(true),
         // `State` counts entries and bytes, and triggers snapshots.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: config.kept_entries,

@@ -192,13 +192,6 @@ async fn execute(raft: &Raft, network: &Network, state: &State, action: Action, 
             state.mark_for_promotion(peer);
         }
         Action::Admit(peer, incarnation, node) => {
-            // Allow its replication progress to reset, so that the whole log is sent again.
-            if !matches!(
-                raft.trigger().allow_next_revert(&peer, true).await,
-                Ok(Ok(()))
-            ) {
-                return;
-            }
             let connection = network.connect(peer, &node);
             let admit = PeerRequest::Admit(incarnation);
             let _ = connection.send_request(&admit).await;

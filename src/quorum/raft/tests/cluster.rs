@@ -247,6 +247,14 @@ impl Cluster {
         self.disks.remove(&id);
     }
 
+    /// Flips a bit in the last entry of a stopped node's log.
+    pub(super) fn damage_last_entry(&self, id: i32) {
+        let mut files = self.disks[&id].files();
+        files.retain(|path, _| path.extension().is_some_and(|end| end == "log"));
+        let (path, bytes) = files.pop_last().unwrap();
+        assert!(self.disks[&id].flip_bit(&path, bytes.len() - 1, 0));
+    }
+
     pub(super) fn disk(&self, id: i32) -> Arc<dyn Disk> {
         Arc::new(self.disks[&id].clone())
     }

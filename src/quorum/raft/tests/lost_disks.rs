@@ -38,6 +38,26 @@ fn a_voter_with_an_empty_disk_catches_up_and_is_promoted() {
 }
 
 #[test]
+fn a_voter_whose_last_entry_is_damaged_receives_it_again() {
+    for seed in seeds(3) {
+        simulate(seed, async |mut cluster| {
+            let leader = cluster.form(3).await;
+            cluster.commit(1).await;
+            wait(1_000).await;
+            let damaged = leader % 3 + 1;
+            cluster.crash(damaged).await;
+            cluster.damage_last_entry(damaged);
+            cluster.start(damaged);
+            let last = cluster.commit(2).await;
+            wait(5_000).await;
+            let described = cluster.describe(damaged).await;
+            assert!(described.high_watermark > last, "seed {seed}");
+            assert_eq!(cluster.elections(), 1, "seed {seed}");
+        });
+    }
+}
+
+#[test]
 fn a_voter_with_an_empty_disk_does_not_elect_a_stale_leader() {
     for seed in seeds(3) {
         simulate(seed, async |mut cluster| {
