@@ -1,10 +1,10 @@
 //! Loads the quorum log's files for [`super::QuorumLog::open`], and fails if acknowledged entries
 //! are lost.
 //!
-//! An interrupted write leaves one invalid frame at the very end. It was never acknowledged and is
-//! truncated. An invalid frame anywhere else is media corruption, and a node that ran without it
-//! could violate Raft's guarantees. Only data after the last intact frame of the last file is ever
-//! truncated.
+//! An interrupted write leaves one invalid frame at the very end. It is truncated, and so is damage
+//! there that looks the same. An invalid frame anywhere else is media corruption, and a node that
+//! ran without it could violate Raft's guarantees. Only data after the last intact frame of the last
+//! file is ever truncated.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -76,8 +76,8 @@ fn read_file(
             }
             Err(error) if is_last && is_torn(&bytes, position, error) => {
                 log::warn!(
-                    "{}: truncating the last {} bytes at position {position}: an entry was being \
-                     written when the node stopped, and it was never acknowledged",
+                    "{}: truncating the last {} bytes at position {position}: the last entry is \
+                     incomplete or damaged, usually because the node stopped while writing it",
                     path.display(),
                     bytes.len() - position,
                 );
