@@ -24,8 +24,8 @@ use crate::timeouts::{HEARTBEAT_INTERVAL, Timeouts};
 const STALL_MIN: Duration = Duration::from_millis(100);
 /// The timeout of a leadership transfer in a fast cluster.
 const TRANSFER_TIMEOUT: Duration = Duration::from_millis(700);
-/// How long a former leader keeps rejecting in-flight requests after a transfer. If it closed the
-/// connections instead, their outcome would be unknown to the callers.
+/// How long a former leader keeps rejecting in-flight requests after its successor has made contact.
+/// If it closed the connections instead, their outcome would be unknown to the callers.
 const REDIRECT_TIME: Duration = Duration::from_millis(50);
 /// The longest pause of a leader's heartbeats. It exceeds the highest adapted leader timeout.
 const PAUSE_MAX: Duration = Duration::from_secs(20);
@@ -244,7 +244,8 @@ pub(super) async fn transfer_leadership(raft: &Raft, timeouts: &Timeouts) {
         };
         // An error means that the engine has stopped, so this node no longer leads.
         let _ = raft.trigger().transfer_leader(successor).await;
-        while metrics.borrow_and_update().state == ServerState::Leader {
+        // The other nodes forward requests to this one until the successor has won its election.
+        while !has_other_leader(&metrics.borrow_and_update()) {
             if metrics.changed().await.is_err() {
                 return;
             }
@@ -256,6 +257,10 @@ pub(super) async fn transfer_leadership(raft: &Raft, timeouts: &Timeouts) {
             "leadership transfer of the metadata quorum timed out: too few voters are running"
         );
     }
+}
+
+fn has_other_leader(now: &Metrics) -> bool {
+    now.current_leader.is_some_and(|leader| leader != now.id)
 }
 
 enum Successor {

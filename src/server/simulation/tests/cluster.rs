@@ -321,7 +321,8 @@ fn a_request_right_after_a_controller_failure_reaches_the_new_controller() {
 
 #[test]
 fn config_changes_succeed_during_a_controlled_shutdown_of_the_controller() {
-    for seed in seeds(5) {
+    // With the last seed, the successor's election takes long.
+    for seed in seeds(5).chain([599_702_206_497]) {
         Simulation::run(seed, async |simulation| {
             let cluster = Cluster::form(simulation).await;
             cluster.create_topic(1, "letters").await;
