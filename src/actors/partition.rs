@@ -38,6 +38,7 @@ pub mod tiered;
 pub mod txn_verification;
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use actix::WeakRecipient;
@@ -401,6 +402,11 @@ impl Handler<FromLog> for PartitionActor {
             FromLog::Position { end, slot } => self.reply_when_stored(end, slot, ctx),
             FromLog::Replicated(replicated) => self.replicated(replicated, ctx),
             FromLog::Truncated { end, slot } => self.truncated(end, slot, ctx),
+            FromLog::FlushOwed(Range { start, end }) => {
+                self.partition
+                    .handle_appended(start, end, true, None, &mut self.effects);
+                self.apply_effects(ctx);
+            }
             FromLog::OnDisk(end) => {
                 self.partition.handle_flushed(end, &mut self.effects);
                 self.apply_effects(ctx);
@@ -438,15 +444,7 @@ impl Handler<FromLog> for PartitionActor {
                 self.threads = threads;
             }
             FromLog::NoSpace => self.leave_isr(ctx),
-            FromLog::Failed => {
-                for caller in std::mem::take(&mut self.callers).into_values() {
-                    if let Caller::Writer(slot, _) = caller {
-                        slot.reply(Err(WriteError::Ended(WriteOutcome::LogFailed)));
-                    }
-                }
-                self.pending_views.clear();
-                self.pending_replies.clear();
-            }
+            FromLog::Failed => self.fail_pending_requests(),
             // Let another ISR member take over; the next start finds this replica again. Without
             // one, it stays readable.
             FromLog::Broken if self.partition.has_others_in_sync() => {
@@ -521,6 +519,16 @@ impl PartitionActor {
 }
 
 impl PartitionActor {
+    fn fail_pending_requests(&mut self) {
+        for caller in std::mem::take(&mut self.callers).into_values() {
+            if let Caller::Writer(slot, _) = caller {
+                slot.reply(Err(WriteError::Ended(WriteOutcome::LogFailed)));
+            }
+        }
+        self.pending_views.clear();
+        self.pending_replies.clear();
+    }
+
     /// Retries the view requests that were waiting for the log.
     fn retry_pending_views(&mut self, ctx: &mut Context<Self>) {
         for request in std::mem::take(&mut self.pending_views) {

@@ -18,7 +18,9 @@ use super::session::{self, Done, Failure, Session, SessionArguments};
 use super::terminal;
 use milena_metadata::mirrors::pattern;
 use milena_mirror::{Outside, Source, verify};
-use milena_wire::model::mirror::{Action, Check, MirrorStatus, Operation, Properties};
+use milena_wire::model::mirror::{
+    Action, Check, Fate, Inventory, MirrorStatus, Operation, Properties,
+};
 use milena_wire::model::shown;
 
 const ALL_TOPICS: &str = ".*";
@@ -37,7 +39,7 @@ pub(super) struct MirrorsArguments {
     /// Show the state and lag of each partition
     #[arg(long, group = "action")]
     describe: bool,
-    /// List the missing permissions, the size, and what cannot be copied; changes nothing
+    /// List the missing permissions, the size, and what would be left behind; changes nothing
     #[arg(long, group = "action")]
     check: bool,
     /// Check a source, and store its address and credentials
@@ -61,8 +63,8 @@ pub(super) struct MirrorsArguments {
     /// Wait until a group has stopped in the source, and its offsets are copied
     #[arg(long = "move", group = "action", requires_all = ["mirror", "group"])]
     move_groups: bool,
-    /// Compare the records, group offsets and schemas; the exit status is 0 if they are equal, 1
-    /// if they differ, and 3 if that is unknown
+    /// Compare the records, group offsets and schemas; the exit status is 0 if they are equal and
+    /// nothing is left behind, 1 if not, and 3 if that is unknown
     #[arg(long, group = "action", requires_all = ["mirror", "properties"])]
     verify: bool,
     /// Make topics writable once the source is idle and everything is copied
@@ -86,13 +88,13 @@ pub(super) struct MirrorsArguments {
     /// Regular expression for whole topic names; a comma separates alternatives
     #[arg(long, alias = "topic", value_name = "PATTERN")]
     topics: Option<String>,
-    /// Topics to leave out of --topics
+    /// Topics to leave out of --topics, in the same form
     #[arg(long, value_name = "PATTERN")]
     exclude: Option<String>,
     /// Group to move (repeatable)
     #[arg(long, value_name = "GROUP")]
     group: Vec<String>,
-    /// Start although the check finds errors, and do not ask before --stop or --recover
+    /// Start although the check finds errors, and do not ask before --promote, --stop or --recover
     #[arg(long)]
     force: bool,
     /// How long to wait, in milliseconds
@@ -301,6 +303,29 @@ impl Command<'_> {
         Ok(())
     }
 
+    /// Shows what a promotion would leave behind. A failure does not prevent the promotion, which
+    /// itself waits for the source.
+    async fn confirm_inventory(&self) -> Done {
+        let operation = Operation::TakeInventory {
+            mirror: self.mirror.to_owned(),
+            topics: self.topics.to_owned(),
+        };
+        let taken = self.session.admin.mirror(operation).await;
+        let inventory = match taken.map(|response| response.inventory) {
+            Ok(inventory) => inventory.unwrap_or_default(),
+            Err(error) => Inventory {
+                unknown: vec![format!("what is left behind: {error}")],
+                ..Inventory::default()
+            },
+        };
+        let lines = report::accounted_for(&inventory).chain(report::omissions(&inventory));
+        lines.for_each(|line| self.session.note(&line));
+        if inventory.with_fate(Fate::LeftBehind).next().is_none() && inventory.unknown.is_empty() {
+            return Ok(());
+        }
+        self.confirm("Promote without these?")
+    }
+
     /// Repeating the command after its topics were promoted only prints the result again.
     async fn promote(&self, action: Action) -> Done {
         let status = self.status().await?;
@@ -311,9 +336,11 @@ impl Command<'_> {
         }
         let is_promoted = wait::is_promoted(&status);
         let is_planned = action == Action::Promote;
-        if action == Action::Stop && !is_promoted {
+        if is_planned && !is_promoted {
+            self.confirm_inventory().await?;
+        } else if !is_promoted {
             // The notes name the topics that were never created.
-            status.notes.iter().for_each(|it| self.session.note(it));
+            report::notes(&status).for_each(|line| self.session.note(&line));
             let lag = report::lag(status.totals());
             self.confirm(&format!("The lag is {lag}. Stop copying permanently?"))?;
         }

@@ -349,6 +349,16 @@ pub(super) fn complete(
     Ok((settings, source))
 }
 
+/// Translates the keys that a profile takes beside those of Kafka's Java clients.
+pub(super) fn in_kafka_terms(settings: Settings) -> Result<Settings, String> {
+    let translated = settings.into_iter().map(librdkafka::translate);
+    let mut settings: Settings = translated.collect::<Result<_, _>>()?;
+    let given = settings.clone();
+    let login = take_login(&mut settings, &given)?;
+    settings.extend(login.map(|login| ("sasl.jaas.config".to_owned(), login)));
+    Ok(settings)
+}
+
 /// Fails if an unknown key seems to name a cluster, which the default address must not replace.
 fn reject_misspelt_address(settings: &Settings) -> Result<(), String> {
     let is_misspelt = |(key, value): &&(String, String)| {
@@ -398,7 +408,7 @@ fn take_login(stored: &mut Settings, given: &Settings) -> Result<Option<String>,
         _ => return Err("a user name needs sasl.mechanism or MILENA_SASL_MECHANISM to be PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512".to_owned()),
     };
     let password = password.ok_or(
-        "a user name needs a password; set MILENA_SASL_PASSWORD, or sasl.password in the profile",
+        "a user name needs a password; set sasl.password beside it, or for a profile MILENA_SASL_PASSWORD",
     )?;
     let quote = |text: &str| {
         text.replace('\\', r"\\")

@@ -73,6 +73,11 @@ pub trait Host {
     /// Returns whether a topic is compacted.
     fn is_compacted(&self, topic: &str) -> bool;
 
+    /// Returns the name of the mirror that keeps a topic read-only, if one does.
+    fn mirror_of(&self, _topic: &str) -> Option<String> {
+        None
+    }
+
     /// Collects a report from every registered broker, within a few seconds. The report of a broker
     /// that did not respond is `None`.
     fn reports(&self) -> LocalFuture<'_, Vec<(BrokerId, Option<NodeReport>)>>;

@@ -96,6 +96,8 @@ impl Touched {
             | MetadataRecord::PartitionReassignment { topic_id, .. }
             | MetadataRecord::EligibleLeaders { topic_id, .. }
             | MetadataRecord::MirrorPartition { topic_id, .. }
+            | MetadataRecord::FirstCopy { topic_id, .. }
+            | MetadataRecord::FirstOwnEpoch { topic_id, .. }
             | MetadataRecord::RemoteLog { topic_id, .. } => {
                 self.topics.insert(*topic_id);
             }
@@ -132,6 +134,7 @@ impl Touched {
             | MetadataRecord::Mirror { .. }
             | MetadataRecord::MirrorTopic { .. }
             | MetadataRecord::SkippedProducerIds { .. }
+            | MetadataRecord::TransactionOutcomes { .. }
             | MetadataRecord::FencingReason { .. } => {}
         }
     }

@@ -41,6 +41,11 @@ pub struct PartitionImage {
     pub(super) remote: Option<Arc<RemoteLog>>,
     /// `Some` in a mirror topic, also after its promotion.
     pub mirror: Option<Arc<MirrorPartition>>,
+    /// `Some` until a mirror partition has first caught up with its source: how often its copy has
+    /// started again.
+    pub first_copy_restarts: Option<u8>,
+    /// See [`Image::copy_boundary`]. It outlasts the mirror.
+    pub first_own_epoch: Option<LeaderEpoch>,
 }
 
 static NO_SPECIAL_REPLICAS: SpecialReplicas = SpecialReplicas {
@@ -132,10 +137,25 @@ impl PartitionImage {
                 partition,
                 mirror: Some(Box::new(it.clone())),
             });
-        std::iter::once(whole)
-            .chain(special)
-            .chain(remote)
-            .chain(mirror)
+        let first_copy = self
+            .first_copy_restarts
+            .map(|restarts| MetadataRecord::FirstCopy {
+                topic_id,
+                partition,
+                restarts: Some(restarts),
+            });
+        let first_own_epoch = self
+            .first_own_epoch
+            .map(|epoch| MetadataRecord::FirstOwnEpoch {
+                topic_id,
+                partition,
+                epoch: epoch.0,
+            });
+        std::iter::once(whole).chain(special).chain(
+            [remote, mirror, first_copy, first_own_epoch]
+                .into_iter()
+                .flatten(),
+        )
     }
 
     /// Replays a `PartitionReassignment` or `EligibleLeaders` record.
@@ -427,12 +447,21 @@ impl Image {
             MetadataRecord::MirrorPartition {
                 topic_id,
                 partition,
-                mirror,
-            } => self.change_partition(topic_id, *partition, |it| {
-                it.mirror = mirror.clone().map(Arc::from);
-            }),
+                ..
+            }
+            | MetadataRecord::FirstCopy {
+                topic_id,
+                partition,
+                ..
+            }
+            | MetadataRecord::FirstOwnEpoch {
+                topic_id,
+                partition,
+                ..
+            } => self.change_partition(topic_id, *partition, |image| image.replay_mirror(record)),
             MetadataRecord::Mirror { .. }
             | MetadataRecord::MirrorTopic { .. }
+            | MetadataRecord::TransactionOutcomes { .. }
             | MetadataRecord::SkippedProducerIds { .. } => self.mirrors.replay(record),
             MetadataRecord::Config {
                 resource,
@@ -580,6 +609,8 @@ impl Image {
                 special: None,
                 remote: None,
                 mirror: None,
+                first_copy_restarts: None,
+                first_own_epoch: None,
             };
             let index = usize::try_from(*partition).unwrap_or(usize::MAX);
             if index == topic.partitions.len() {

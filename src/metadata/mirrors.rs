@@ -5,6 +5,9 @@
 //! Invariants: a mirror topic has a topic id of this cluster, so deleting it and mirroring it again
 //! never reuses an id. A topic that is not promoted belongs to an existing mirror.
 
+mod outcomes;
+mod selection;
+
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
@@ -12,15 +15,14 @@ use std::sync::Arc;
 use rpds::RedBlackTreeMapSync;
 use serde::{Deserialize, Serialize};
 
-use crate::controller::require_level;
-use crate::internal_topics::SCHEMAS;
-use crate::{Image, MetadataRecord, Refusal, TopicImage};
-use milena_patterns::topic_pattern::TopicPattern;
-use milena_wire::model::mirror::{LEVEL, PartitionState, Properties, TopicMode};
-use milena_wire::model::{Timestamp, TopicId, shown};
-
-/// The prefixes of topics that belong to a cluster itself, and not to its applications.
-const INTERNAL_PREFIXES: [&str; 3] = ["__", "_confluent", "_redpanda"];
+pub use self::outcomes::{RepeatedCommit, TransactionOutcome};
+pub use self::selection::{Choice, Selection, pattern};
+use crate::controller::{records_level, require_level};
+use crate::{Image, MetadataRecord, PartitionImage, Refusal, TopicImage};
+use milena_wire::model::mirror::{
+    CopyBoundary, LEVEL, PartitionState, Properties, SEAMLESS_LEVEL, TopicMode,
+};
+use milena_wire::model::{LeaderEpoch, Timestamp, TopicId};
 
 /// A link to another cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -71,6 +73,8 @@ pub struct MirrorsImage {
     pub topics: RedBlackTreeMapSync<TopicId, MirrorTopic>,
     /// The producer ids that this cluster has skipped, so that those of its sources are unused here.
     pub skipped_producer_ids: Range<i64>,
+    /// The transactional ids of planned promotions, newest first. They outlast their mirrors.
+    pub outcomes: Arc<[TransactionOutcome]>,
 }
 
 impl MirrorsImage {
@@ -102,6 +106,9 @@ impl MirrorsImage {
             MetadataRecord::SkippedProducerIds { start, end } => {
                 self.skipped_producer_ids = *start..*end;
             }
+            MetadataRecord::TransactionOutcomes { outcomes } => {
+                self.outcomes = outcomes.as_slice().into();
+            }
             _ => {}
         }
     }
@@ -123,7 +130,14 @@ impl MirrorsImage {
                 topic_id: *id,
                 topic: Some(topic.clone()),
             });
-        skipped.into_iter().chain(mirrors).chain(topics)
+        let outcomes = (!self.outcomes.is_empty()).then(|| MetadataRecord::TransactionOutcomes {
+            outcomes: self.outcomes.to_vec(),
+        });
+        skipped
+            .into_iter()
+            .chain(outcomes)
+            .chain(mirrors)
+            .chain(topics)
     }
 }
 
@@ -139,6 +153,19 @@ impl Image {
             .filter_map(|(id, origin)| Some((self.topic_by_id(id)?, origin)))
     }
 
+    /// Returns where the copied batches of a partition end. Before its promotion, all are copied.
+    /// A promotion below [`SEAMLESS_LEVEL`] has marked their end in the log instead.
+    pub fn copy_boundary(&self, partition: &PartitionImage) -> Option<CopyBoundary> {
+        let first_own_epoch = match partition.mirror.as_ref().map(|mirror| &mirror.state) {
+            Some(PartitionState::Promoted(_)) | None => partition.first_own_epoch?,
+            Some(_) => LeaderEpoch(i32::MAX),
+        };
+        Some(CopyBoundary {
+            first_own_epoch,
+            kept_producers: self.mirrors.skipped_producer_ids.clone(),
+        })
+    }
+
     /// Whether a topic belongs to a mirror, and is not promoted.
     pub fn is_mirrored(&self, topic: &TopicId) -> bool {
         let origin = self.mirrors.topics.get(topic);
@@ -146,42 +173,33 @@ impl Image {
     }
 }
 
-/// Decides which of a source's topics are mirrored.
-pub struct Selection(Vec<(TopicPattern, bool)>);
-
-impl Selection {
-    /// Compiles the [rules](Mirror::rules) of a mirror.
-    ///
-    /// # Errors
-    /// If a pattern is invalid.
-    pub fn new(rules: &[(String, bool)]) -> Result<Selection, Refusal> {
-        let compile = |(text, includes): &(String, bool)| Ok((pattern(text)?, *includes));
-        rules
-            .iter()
-            .map(compile)
-            .collect::<Result<_, _>>()
-            .map(Selection)
-    }
-
-    pub fn includes(&self, topic: &str) -> bool {
-        let is_internal =
-            topic == SCHEMAS || INTERNAL_PREFIXES.iter().any(|it| topic.starts_with(it));
-        let rule = self.0.iter().rfind(|(pattern, _)| pattern.matches(topic));
-        !is_internal && rule.is_some_and(|(_, includes)| *includes)
+impl PartitionImage {
+    /// Replays a `MirrorPartition`, `FirstCopy` or `FirstOwnEpoch` record.
+    pub(crate) fn replay_mirror(&mut self, record: &MetadataRecord) {
+        match record {
+            MetadataRecord::MirrorPartition { mirror, .. } => {
+                self.mirror = mirror.clone().map(Arc::from);
+            }
+            MetadataRecord::FirstCopy { restarts, .. } => self.first_copy_restarts = *restarts,
+            MetadataRecord::FirstOwnEpoch { epoch, .. } => {
+                self.first_own_epoch = Some(LeaderEpoch(*epoch));
+            }
+            _ => {}
+        }
     }
 }
 
-/// Compiles a pattern of topics.
+/// Whether the cluster is at [`SEAMLESS_LEVEL`].
+pub fn is_seamless(image: &Image) -> bool {
+    records_level(image) >= SEAMLESS_LEVEL
+}
+
+/// Checks that the cluster is at [`SEAMLESS_LEVEL`].
 ///
 /// # Errors
-/// If it is not a regular expression.
-pub fn pattern(text: &str) -> Result<TopicPattern, Refusal> {
-    TopicPattern::new(text).map_err(|error| {
-        Refusal::InvalidRequest(format!(
-            "{} is not a valid regular expression, such as orders.* or a|b: {error}",
-            shown(text)
-        ))
-    })
+/// [`Refusal::UnsupportedVersion`], with the command that raises the level.
+pub fn require_seamless(image: &Image) -> Result<(), Refusal> {
+    require_level(image, SEAMLESS_LEVEL)
 }
 
 /// Checks that every node can read the records and messages of mirrors.

@@ -6,7 +6,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::mirrors::{Mirror, MirrorPartition, MirrorTopic};
+use crate::mirrors::{Mirror, MirrorPartition, MirrorTopic, TransactionOutcome};
 use milena_security::{
     Acl, DelegationToken, QuotaEntity, QuotaValue, ScramCredential, ScramMechanism,
 };
@@ -263,6 +263,20 @@ pub enum MetadataRecord {
     },
     /// Records which producer ids were skipped for mirrors.
     SkippedProducerIds { start: i64, end: i64 },
+    /// Sets [`PartitionImage::first_copy_restarts`](crate::PartitionImage::first_copy_restarts).
+    FirstCopy {
+        topic_id: TopicId,
+        partition: i32,
+        restarts: Option<u8>,
+    },
+    /// Sets the lowest leader epoch of the batches that a promoted partition has not copied.
+    FirstOwnEpoch {
+        topic_id: TopicId,
+        partition: i32,
+        epoch: i32,
+    },
+    /// Replaces the outcomes of the transactions that were promoted with their topics.
+    TransactionOutcomes { outcomes: Vec<TransactionOutcome> },
 }
 
 impl MetadataRecord {

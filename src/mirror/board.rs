@@ -11,7 +11,7 @@ use crate::status::{MirrorReport, Note};
 use milena_actors::deletion_hold::DeletionHold;
 use milena_actors::runtime::clock::Clock;
 use milena_replication::PartitionKey;
-use milena_wire::model::mirror::Progress;
+use milena_wire::model::mirror::{Inventory, Progress};
 use milena_wire::model::{Moment, Offset, Timestamp};
 
 /// A response confirms the lag for this long.
@@ -39,6 +39,7 @@ struct State {
     source_error: Option<String>,
     /// The coordinator's notes, by subject.
     notes: BTreeMap<&'static str, Vec<Note>>,
+    inventory: Option<Inventory>,
     bytes: u64,
     trend: Trend,
 }
@@ -73,6 +74,8 @@ struct Entry {
     contact: Option<Moment>,
     /// The latest time whose records the log is known to have.
     complete_at: Option<Timestamp>,
+    /// Whether it has ever had all that the source had.
+    has_caught_up: bool,
     /// When it last advanced or was up to date.
     advanced_at: Moment,
     error: Option<String>,
@@ -95,6 +98,7 @@ impl Entry {
             self.advanced_at = clock.now();
         }
         if let Some(contact) = self.contact.filter(|_| self.lag() == Some(0)) {
+            self.has_caught_up = true;
             self.advanced_at = self.advanced_at.max(contact);
             self.complete_at = self.complete_at.max(connection.contact_time);
         }
@@ -145,6 +149,7 @@ impl State {
             error: (error.filter(|_| entry.is_active).cloned())
                 .or_else(|| is_stalled.then(|| unexplained.to_owned())),
             is_stalled,
+            is_intact: None,
         }
     }
 }
@@ -308,8 +313,19 @@ impl Board {
         self.state().notes.insert(subject, notes);
     }
 
+    /// Forgets all that the coordinator has reported.
     pub(crate) fn clear_notes(&self) {
-        self.state().notes.clear();
+        let mut state = self.state();
+        state.notes.clear();
+        state.inventory = None;
+    }
+
+    pub(crate) fn set_inventory(&self, inventory: Inventory) {
+        self.state().inventory = Some(inventory);
+    }
+
+    pub(crate) fn has_caught_up(&self, key: PartitionKey) -> bool {
+        self.change(key, |entry| entry.has_caught_up) == Some(true)
     }
 
     /// Returns the source's end offset at the last contact, and the time of that contact.
@@ -355,6 +371,7 @@ impl Board {
                 .map(|(key, it)| (*key, state.progress(it, self.clock)))
                 .collect(),
             notes: state.notes.values().flatten().cloned().collect(),
+            inventory: state.inventory.clone(),
             bytes: state.bytes,
             bytes_per_second: state.trend.bytes_per_second.unwrap_or(0.0) as u64,
             lag_decrease_per_second: state.trend.lag_decrease_per_second,

@@ -4,26 +4,22 @@
 //! nothing, and needs no permission on the source's cluster resource. What it cannot find out is
 //! reported as unknown.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use futures_util::StreamExt as _;
 
-use crate::coordinator::topics::{
-    CopiedConfig, NAME_TAKEN, Omissions, TOPICS_PER_REQUEST_MAX, read_configs, replication_factor,
-};
 use crate::coordinator::{has_members, list_groups};
+use crate::inventory::{Items, NO_READ, Scope, Stocktake};
 use crate::node::{Node, some_of};
 use crate::settings::{Settings, TOPIC_CONFIG};
 use crate::source::{Bound, SourceView, known_bounds};
+use crate::topic_config::{CopiedConfig, TOPICS_PER_REQUEST_MAX, replication_factor};
 use crate::{MirrorError, Source, schemas};
 use milena_client::{ClientError, LogDirDescription, NewTopic};
 use milena_metadata::config_check::check_value;
-use milena_metadata::internal_topics::SCHEMAS;
-use milena_metadata::mirrors::Selection;
+use milena_metadata::mirrors::{Selection, pattern};
 use milena_replication::mirror::usable_batches;
-use milena_security::Acl;
-use milena_security::acl::{AclFilter, AclOperation};
-use milena_wire::model::mirror::{Check, Finding, REGISTRY_URL};
+use milena_wire::model::mirror::{Check, Fate, Finding, Inventory};
 use milena_wire::model::{ErrorCode, Offset, TopicPartition, shown};
 use milena_wire::protocol::api_key;
 
@@ -31,13 +27,12 @@ use milena_wire::protocol::api_key;
 const PROBED_TOPICS_MAX: usize = 200;
 const PROBES_AT_ONCE: usize = 4;
 const FETCH_VERSION_MIN: i16 = 10;
-const NO_READ: &str = "the source does not grant Read";
 
 struct Checker<'a> {
     node: &'a Node,
     source: &'a Source,
     check: Check,
-    omitted: Omissions,
+    items: &'a mut Items,
 }
 
 pub(crate) fn is_other_cluster(node: &Node, cluster_id: &str) -> Result<(), MirrorError> {
@@ -67,64 +62,54 @@ pub(crate) async fn run(
     rules: &[(String, bool)],
 ) -> Result<Check, MirrorError> {
     topic_configs(node, &source.settings)?;
-    let selection = Selection::new(rules)?;
+    let scope = Scope {
+        mirror,
+        rules,
+        selection: Selection::new(rules)?,
+        topics: pattern(".*")?,
+        is_plan: true,
+    };
     let view = source.view_with(None, true).await?;
     is_other_cluster(node, &view.cluster_id)?;
+    let mut stock = Stocktake::run(node, source, &view, &scope).await?;
     let mut checker = Checker {
         node,
         source,
         check: Check {
             source_cluster_id: view.cluster_id.clone(),
+            groups: stock.included_groups,
             ..Check::default()
         },
-        omitted: Omissions::default(),
+        items: &mut stock.items,
     };
-    let image = node.image();
-    let mut topics = Vec::new();
-    let mut mirrored = 0;
-    let selected = || {
-        view.topics
-            .iter()
-            .filter(|(name, _)| selection.includes(name))
-    };
-    for (name, topic) in selected() {
-        let origin = image.topic(name).map(|it| image.mirrors.topics.get(&it.id));
-        match origin {
-            Some(Some(origin)) if Some(&*origin.mirror) == mirror => mirrored += 1,
-            Some(_) => checker.omitted.fail(name, NAME_TAKEN),
-            None if topic
-                .permissions
-                .is_some_and(|bits| bits & 1 << AclOperation::Read as i8 == 0) =>
-            {
-                checker.omitted.fail(name, NO_READ);
-            }
-            None => topics.push(&**name),
-        }
-    }
-    if selected().next().is_none() {
-        checker.warn(
-            "no topic of the source matches; the mirror sees only those on which it has Describe",
-        );
-    }
-    if mirrored > 0 {
-        checker.warn(format!(
-            "the totals omit the topics that are mirrored already ({mirrored})"
-        ));
-    }
+    checker.selection(&scope, &view);
     checker.versions().await?;
-    checker.topics(&topics, &view).await?;
+    checker.topics(&stock.new_topics, &view).await;
+    let topics: Vec<_> = stock.new_topics.iter().map(|(name, _)| &**name).collect();
+    checker.probe(&topics).await;
     checker.size(&topics, &view).await;
     checker.groups().await;
-    checker.access().await;
-    checker.schemas(&view).await;
-    let mut check = checker.check;
-    let notes = checker.omitted.notes().into_iter();
-    check.findings.extend(notes.map(|note| Finding {
-        is_error: note.is_problem,
-        message: note.text,
-    }));
-    check.findings.sort_by_key(|it| !it.is_error);
-    Ok(check)
+    checker.schemas().await;
+    if let Some(warning) = source.ignored_properties() {
+        checker.warn(warning);
+    }
+    checker.warn("passwords, delegation tokens, IAM policies, role bindings and the configurations of brokers and groups are never copied");
+    let check = checker.check;
+    Ok(with_inventory(check, stock.finish()))
+}
+
+/// Adds an inventory, and a finding for all that it cannot account for.
+fn with_inventory(mut check: Check, inventory: Inventory) -> Check {
+    let left = inventory.with_fate(Fate::LeftBehind);
+    let left = left.map(|entry| (entry.is_error, entry.to_string()));
+    let unknown = inventory.unknown.iter().map(|text| (true, text.clone()));
+    let warnings = inventory.warnings.iter().map(|text| (false, text.clone()));
+    let findings = left.chain(unknown).chain(warnings);
+    let findings = findings.map(|(is_error, message)| Finding { is_error, message });
+    check.findings.splice(..0, findings);
+    check.findings.sort_by_key(|finding| !finding.is_error);
+    check.inventory = Some(inventory);
+    check
 }
 
 impl Checker<'_> {
@@ -139,6 +124,32 @@ impl Checker<'_> {
 
     fn fail(&mut self, subject: &str, error: &ClientError) {
         self.add(true, format!("{subject}: {}", shown(error).up_to(300)));
+    }
+
+    fn selection(&mut self, scope: &Scope<'_>, view: &SourceView) {
+        let names = || {
+            view.topics
+                .keys()
+                .filter(|name| scope.selection.includes(name))
+        };
+        if names().next().is_none() {
+            self.warn(
+                "no topic of the source matches; the mirror sees only those on which it has Describe",
+            );
+        }
+        let image = self.node.image();
+        let is_mirrored = |name: &&String| {
+            let origin = image
+                .topic(name)
+                .and_then(|topic| image.mirrors.topics.get(&topic.id));
+            origin.is_some_and(|origin| Some(&*origin.mirror) == scope.mirror)
+        };
+        let mirrored = names().filter(is_mirrored).count();
+        if mirrored > 0 {
+            self.warn(format!(
+                "the totals omit the topics that are mirrored already ({mirrored})"
+            ));
+        }
     }
 
     async fn versions(&mut self) -> Result<(), MirrorError> {
@@ -164,34 +175,34 @@ impl Checker<'_> {
         Ok(())
     }
 
-    async fn topics(&mut self, topics: &[&str], view: &SourceView) -> Result<(), MirrorError> {
-        let (mut tiered, mut large) = (Vec::new(), Vec::new());
-        let mut planned = Vec::new();
-        for (name, config) in read_configs(self.node, self.source, topics).await? {
-            match config {
-                Ok(config) => {
-                    self.omitted.skip_keys(&name, &config);
-                    planned.extend(self.planned_topic(&name, &config, view));
-                    let bytes_max = self.source.outside.response_bytes_max;
-                    large.extend((config.batch_bytes_max() > bytes_max).then(|| name.clone()));
-                    tiered.extend(config.is_tiered.then_some(name));
-                }
-                Err(reason) => self.omitted.fail(&name, reason),
-            }
-        }
-        self.creation(planned).await;
+    async fn topics(&mut self, topics: &[(String, CopiedConfig)], view: &SourceView) {
+        self.check.topics = topics.iter().map(|(name, _)| name.clone()).collect();
+        let found = topics.iter().filter_map(|(name, _)| view.topics.get(name));
+        self.check.partitions = found.map(|topic| topic.leaders.len()).sum();
+        let planned = topics.iter();
+        let planned = planned.filter_map(|(name, config)| self.planned_topic(name, config, view));
+        self.creation(planned.collect()).await;
+        let names = |is_listed: &dyn Fn(&CopiedConfig) -> bool| {
+            let listed = topics.iter().filter(|(_, config)| is_listed(config));
+            some_of(listed.map(|(name, _)| name))
+        };
+        let bytes_max = self.source.outside.response_bytes_max;
+        let large = names(&|config| config.number("max.message.bytes") > bytes_max);
+        let tiered = names(&|config| config.is_tiered);
         if !large.is_empty() {
             self.warn(format!(
-                "max.message.bytes of {} exceeds socket.request.max.bytes here, so a large batch would stall its partition",
-                some_of(large)
+                "max.message.bytes of {large} exceeds socket.request.max.bytes here, so a large batch would stall its partition"
             ));
         }
         if !tiered.is_empty() {
             self.warn(format!(
-                "the size omits the tiered storage of {}, which is copied too; {TOPIC_CONFIG}remote.storage.enable=true tiers the copy",
-                some_of(tiered)
+                "the size omits the tiered storage of {tiered}, which is copied too; {TOPIC_CONFIG}remote.storage.enable=true tiers the copy"
             ));
         }
+    }
+
+    /// Reads the oldest batch of each topic.
+    async fn probe(&mut self, topics: &[&str]) {
         let admin = &self.source.admin;
         let first = topics
             .iter()
@@ -212,17 +223,10 @@ impl Checker<'_> {
             (key, reason)
         });
         for (key, reason) in probes.buffered(PROBES_AT_ONCE).collect::<Vec<_>>().await {
-            reason
-                .into_iter()
-                .for_each(|reason| self.omitted.fail(&key.topic, reason));
+            if let Some(reason) = reason {
+                self.items.fail_topic(&key.topic, reason);
+            }
         }
-        self.check.topics = topics.iter().map(|name| (*name).to_owned()).collect();
-        self.check.partitions = topics
-            .iter()
-            .filter_map(|name| view.topics.get(*name))
-            .map(|it| it.leaders.len())
-            .sum();
-        Ok(())
     }
 
     fn planned_topic(
@@ -254,7 +258,7 @@ impl Checker<'_> {
             };
             for (name, result) in results {
                 if let Err(error) = result {
-                    self.omitted.fail(&name, shown(error).up_to(300));
+                    self.items.fail_topic(&name, shown(error).up_to(300));
                 }
             }
         }
@@ -315,9 +319,9 @@ impl Checker<'_> {
     }
 
     async fn groups(&mut self) {
-        let mut groups = match list_groups(&self.source.admin).await {
-            Ok(groups) => groups,
-            Err(error) => return self.fail("the source's groups cannot be listed", &error),
+        // The inventory reports a failure.
+        let Ok(mut groups) = list_groups(&self.source.admin).await else {
+            return;
         };
         if groups.is_empty() {
             self.warn(
@@ -325,23 +329,6 @@ impl Checker<'_> {
             );
         }
         groups.retain(|id, _| self.source.settings.includes_group(id));
-        self.check.groups = groups.len();
-        // Describe on the cluster lists groups whose offsets still cannot be read.
-        let ids: Vec<_> = groups.values().take(PROBED_TOPICS_MAX).collect();
-        let offsets = crate::coordinator::read_offsets(&self.source.admin, &ids, false)
-            .await
-            .unwrap_or_default();
-        let is_denied =
-            |error: &ClientError| error.code() == Some(ErrorCode::GroupAuthorizationFailed);
-        let denied = some_of(
-            offsets
-                .iter()
-                .filter(|(_, it)| it.as_ref().is_err_and(is_denied))
-                .map(|(id, _)| id),
-        );
-        if !denied.is_empty() {
-            self.add(true, format!("the source does not grant Describe on the groups {denied}; grant it, or set mirror.groups.exclude"));
-        }
         let local = list_groups(&self.node.admin).await.unwrap_or_default();
         let used = some_of(
             groups
@@ -355,62 +342,7 @@ impl Checker<'_> {
         }
     }
 
-    async fn access(&mut self) {
-        let settings = &self.source.settings;
-        match (self.source.acls().await, settings.copies_acls) {
-            (Err(error), true) => self.fail("the source's ACLs cannot be read", &error),
-            (Ok(acls), false) if !acls.is_empty() => {
-                self.warn(format!(
-                    "the source's {} ACLs are not copied; set mirror.acls.enable=true",
-                    acls.len()
-                ));
-            }
-            (Ok(acls), true) if !acls.is_empty() && !self.has_authorizer().await => {
-                self.add(
-                    true,
-                    "the source's ACLs cannot be copied, because this cluster has no authorizer",
-                );
-            }
-            (Ok(acls), true) => self.members(&acls),
-            _ => {}
-        }
-        match (self.source.quotas().await, settings.copies_quotas) {
-            (Err(error), true) => self.fail("the source's quotas cannot be read", &error),
-            (Ok(quotas), false) if !quotas.is_empty() => {
-                self.warn(format!(
-                    "the source's {} quotas are not copied; set mirror.quotas.enable=true",
-                    quotas.len()
-                ));
-            }
-            _ => {}
-        }
-        self.warn("passwords, delegation tokens, IAM policies, role bindings, transactional ids and the configurations of brokers and groups are never copied");
-    }
-
-    /// Warns about ACLs for groups that have no listed members in this cluster.
-    fn members(&mut self, acls: &[Acl]) {
-        let members = &self.node.image().security.members;
-        let principals = acls.iter().map(|it| &it.principal);
-        let groups = BTreeSet::from_iter(principals.filter(|it| members.is_unlisted_group(it)));
-        if !groups.is_empty() {
-            self.warn(format!(
-                "the ACLs of {} are copied, but not the members of these groups; set milena.acl.group.NAME, unless the groups come from OAuth tokens",
-                some_of(groups)
-            ));
-        }
-    }
-
-    async fn has_authorizer(&self) -> bool {
-        let error = self.node.admin.describe_acls(AclFilter::ANY).await.err();
-        error.is_none_or(|it| it.code() != Some(ErrorCode::SecurityDisabled))
-    }
-
-    async fn schemas(&mut self, view: &SourceView) {
-        if self.source.properties.get(REGISTRY_URL).is_none() && view.topics.contains_key(SCHEMAS) {
-            self.warn(format!(
-                "the source has a schema registry, whose schemas are not copied; set {REGISTRY_URL}"
-            ));
-        }
+    async fn schemas(&mut self) {
         match schemas::compare(self.source, &self.node.admin).await {
             Ok((_, rejected)) => rejected
                 .iter()

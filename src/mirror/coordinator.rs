@@ -7,7 +7,7 @@
 mod access;
 mod groups;
 mod promotion;
-pub(crate) mod topics;
+mod topics;
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use crate::node::{Node, changed};
 use crate::schemas::SchemaCopy;
 use crate::source::SourceView;
 use crate::status::Note;
-use crate::{MirrorError, Source};
+use crate::{MirrorError, Source, inventory};
 use milena_metadata::mirrors::{Mirror, MirrorTopic, RegistryHold};
 use milena_metadata::{Image, TopicImage};
 use milena_net::LocalBoxFuture;
@@ -32,6 +32,8 @@ use milena_wire::model::mirror::TopicMode;
 /// A subject takes at most this part of the time, however large it is.
 const PAUSE_FACTOR: u32 = 4;
 const PAUSE_MAX: Duration = Duration::from_secs(60);
+/// An inventory is taken this many times less often than offsets are copied.
+const INVENTORY_FACTOR: u32 = 6;
 
 type Notes = Result<Vec<Note>, MirrorError>;
 
@@ -48,18 +50,21 @@ pub(crate) struct Coordinator {
 pub(crate) async fn run(coordinator: Coordinator, board: Arc<Board>) {
     let it = &coordinator;
     let board = &*board;
-    let topics = || Box::pin(async { Ok(it.follow_topics().await?.notes()) }) as _;
+    let topics = || Box::pin(async { Ok(it.follow_topics().await?.problems()) }) as _;
     let groups = || Box::pin(it.follow_groups()) as _;
     let schemas = || Box::pin(it.follow_schemas()) as _;
     let access = || Box::pin(it.follow_access()) as _;
     let promoted = || Box::pin(it.watch_promoted()) as _;
+    let inventory = || Box::pin(it.take_inventory(board)) as _;
+    let interval = it.source.settings.sync_interval;
     tokio::join!(
         biased;
-        it.repeat(board, "topics", &topics),
-        it.repeat(board, "groups", &groups),
-        it.repeat(board, "schemas", &schemas),
-        it.repeat(board, "ACLs and quotas", &access),
-        it.repeat(board, "promoted topics", &promoted),
+        it.repeat(board, ("topics", interval), &topics),
+        it.repeat(board, ("groups", interval), &groups),
+        it.repeat(board, ("schemas", interval), &schemas),
+        it.repeat(board, ("ACLs and quotas", interval), &access),
+        it.repeat(board, ("promoted topics", interval), &promoted),
+        it.repeat(board, ("inventories", interval * INVENTORY_FACTOR), &inventory),
         it.promote(board),
     );
 }
@@ -86,7 +91,7 @@ impl Coordinator {
     async fn repeat<'a>(
         &self,
         board: &Board,
-        subject: &'static str,
+        (subject, interval): (&'static str, Duration),
         step: &dyn Fn() -> LocalBoxFuture<'a, Notes>,
     ) {
         let mut images = self.node.parts.images.clone();
@@ -109,6 +114,7 @@ impl Coordinator {
                     notes.push(Note {
                         text: format!("{subject} are not followed, because {error}"),
                         is_problem: failing_since.get_or_insert(started).elapsed() >= STALLED_AFTER,
+                        is_outage: error.is_outage(),
                     });
                 }
             }
@@ -119,11 +125,7 @@ impl Coordinator {
             } else {
                 started.elapsed()
             };
-            let pause = self
-                .source
-                .settings
-                .sync_interval
-                .max(PAUSE_MAX.min(busy * PAUSE_FACTOR));
+            let pause = interval.max(PAUSE_MAX.min(busy * PAUSE_FACTOR));
             let has_changed = async {
                 while inputs(&self.node.image()) == used {
                     changed(&mut images).await;
@@ -149,6 +151,25 @@ impl Coordinator {
             .followed(image)
             .map(|(topic, _)| topic.name.to_string());
         self.source.view(Some(names.collect())).await
+    }
+
+    /// Publishes a new inventory, and reports the topics that the source has gained since a promotion.
+    async fn take_inventory(&self, board: &Board) -> Notes {
+        if self.definition(&self.node.image()).rules.is_empty() {
+            return Ok(Vec::new());
+        }
+        // The other steps report a source that fails while it is needed.
+        let Ok(taken) = inventory::of_mirror(&self.node, &self.source, &self.mirror, ".*").await
+        else {
+            return Ok(Vec::new());
+        };
+        let late = taken
+            .entries
+            .iter()
+            .filter(|entry| entry.reason == inventory::ENDED);
+        let notes = late.map(Note::problem).collect();
+        board.set_inventory(taken);
+        Ok(notes)
     }
 
     async fn registry_released(&self) {

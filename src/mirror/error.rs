@@ -34,3 +34,13 @@ pub enum MirrorError {
     #[error("{0}")]
     Unavailable(&'static str),
 }
+
+impl MirrorError {
+    /// Whether the source or a schema registry does not serve the mirror.
+    pub(crate) fn is_outage(&self) -> bool {
+        matches!(
+            self,
+            MirrorError::Source(_) | MirrorError::OtherCluster { .. } | MirrorError::Schemas(_)
+        )
+    }
+}

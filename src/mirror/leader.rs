@@ -22,17 +22,18 @@ use tokio::sync::mpsc;
 pub(crate) use self::pool::Pool;
 use crate::Source;
 use crate::board::Board;
-use crate::node::Node;
+use crate::node::{Node, changed};
 use milena_metadata::controller::{MirrorChange, PartitionReport};
 use milena_metadata::mirrors::{MirrorPartition, MirrorTopic};
 use milena_metadata::{Image, TopicImage};
 use milena_replication::PartitionKey;
 use milena_wire::CollectTree as _;
 use milena_wire::model::LeaderEpoch;
-use milena_wire::model::mirror::PartitionState;
+use milena_wire::model::mirror::{Failure, PartitionState};
 
 /// How long changes and reports are collected, because they come for many partitions at once.
 const LINGER: Duration = Duration::from_millis(10);
+const FIRST_COPY_INTERVAL: Duration = Duration::from_millis(500);
 const REPORTS_PER_REQUEST_MAX: usize = 1_000;
 
 type Reports = mpsc::UnboundedSender<PartitionReport>;
@@ -52,6 +53,7 @@ struct Led<'a> {
     origin: &'a MirrorTopic,
     epoch: LeaderEpoch,
     mirror: &'a MirrorPartition,
+    is_first_copy: bool,
 }
 
 impl Leader {
@@ -71,9 +73,50 @@ impl Leader {
                             origin,
                             epoch: partition.leader_epoch,
                             mirror,
+                            is_first_copy: partition.first_copy_restarts.is_some(),
                         })
                     })
             })
+    }
+
+    /// Tells the controller which partitions have caught up for the first time.
+    async fn end_first_copies(&self) {
+        let mut images = self.node.parts.images.clone();
+        loop {
+            let image = Arc::clone(&images.borrow_and_update());
+            let first = self.partitions(&image).filter(|led| led.is_first_copy);
+            let mut keys: Vec<_> = first.map(|led| led.key).collect();
+            if keys.is_empty() {
+                changed(&mut images).await;
+            }
+            keys.retain(|key| self.board.has_caught_up(*key));
+            for keys in keys.chunks(REPORTS_PER_REQUEST_MAX) {
+                // The next round repeats a change that has failed.
+                let change = MirrorChange::EndFirstCopy(keys.to_vec());
+                let _ = self.node.change(&self.mirror, change).await;
+            }
+            tokio::time::sleep(FIRST_COPY_INTERVAL).await;
+        }
+    }
+
+    /// Logs a failure that the controller remedies, because no status will show it.
+    fn log_overtaken(&self, report: &PartitionReport) {
+        let cause = match report.state {
+            PartitionState::Failed(Failure::RecordsDeleted { .. }) => "retention",
+            PartitionState::Failed(Failure::TombstonesMissed { .. }) => "compaction",
+            _ => return,
+        };
+        let image = self.node.image();
+        let (topic_id, index) = report.key;
+        if let Some(topic) = image.topic_by_id(&topic_id)
+            && let Some(partition) = topic.partition(index)
+            && partition.first_copy_restarts.is_some()
+        {
+            log::warn!(
+                "the source's {cause} has overtaken the first copy of {}-{index}; if this keeps happening, raise mirror.throttle or keep the source's records for longer",
+                topic.name
+            );
+        }
     }
 
     async fn send_reports(&self, mut received: mpsc::UnboundedReceiver<PartitionReport>) {
@@ -86,6 +129,7 @@ impl Leader {
                 .map(|it| (it.key, it))
                 .collect_tree();
             let reports: Vec<_> = newest.into_values().collect();
+            reports.iter().for_each(|report| self.log_overtaken(report));
             for partitions in reports.chunks(REPORTS_PER_REQUEST_MAX) {
                 let change = MirrorChange::Report {
                     leader: self.node.parts.broker,
@@ -122,5 +166,11 @@ pub(crate) async fn run(
             routes::run(&leader, source).await;
         }
     };
-    tokio::join!(biased; transitions::run(&leader), fetch, leader.send_reports(received));
+    tokio::join!(
+        biased;
+        transitions::run(&leader),
+        fetch,
+        leader.send_reports(received),
+        leader.end_first_copies(),
+    );
 }

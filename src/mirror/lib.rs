@@ -11,19 +11,23 @@ mod board;
 mod check;
 mod coordinator;
 mod error;
+mod inventory;
 mod leader;
 mod link;
 mod node;
+mod promotion;
 #[cfg_attr(not(feature = "registry"), path = "no_schemas.rs")]
 mod schemas;
 pub mod service;
 mod settings;
 mod source;
 mod status;
+mod topic_config;
+mod transactions;
 pub mod verify;
 
 pub use error::MirrorError;
 pub use link::{Call, MirrorLink};
-pub use node::Parts;
+pub use node::{CollectReports, Parts};
 pub use source::{Outside, Source};
 pub use status::BrokerReport;

@@ -8,7 +8,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::source::CLIENT_DEFAULTS;
-use crate::{MirrorError, MirrorLink, Outside};
+use crate::{BrokerReport, MirrorError, MirrorLink, Outside};
 use milena_actors::control_plane::ControllerRequest;
 use milena_actors::deletion_hold::DeletionHold;
 use milena_actors::partition::host::PartitionRouter;
@@ -18,12 +18,15 @@ use milena_client::Admin;
 use milena_metadata::controller::{MirrorChange, Reply, Request};
 use milena_metadata::mirrors::require_mirrors;
 use milena_metadata::{ConfigTables, Image, Refusal};
-use milena_net::Network;
+use milena_net::{LocalBoxFuture, Network};
 use milena_telemetry::audit::AuditLog;
 use milena_telemetry::problems::Problems;
 use milena_wire::model::BrokerId;
 
 const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Returns the reports of the brokers that respond, including this one.
+pub type CollectReports = Box<dyn Fn() -> LocalBoxFuture<'static, Vec<(BrokerId, BrokerReport)>>>;
 
 /// What a broker provides to its mirrors.
 pub struct Parts {
@@ -52,16 +55,21 @@ pub(crate) struct Node {
     pub(crate) parts: Parts,
     /// A client of this cluster.
     pub(crate) admin: Admin,
+    pub(crate) reports: CollectReports,
 }
 
 impl Node {
-    pub(crate) fn new(parts: Parts) -> Result<Node, MirrorError> {
+    pub(crate) fn new(parts: Parts, reports: CollectReports) -> Result<Node, MirrorError> {
         let (network, address) = parts.inside.clone();
         let settings = [&CLIENT_DEFAULTS[..], &[("bootstrap.servers", address)]].concat();
         let random = Arc::clone(&parts.outside.random);
         let admin = Admin::on_this_thread(network, random, &settings, i32::MAX as usize);
         let (admin, _) = admin.map_err(MirrorError::Local)?;
-        Ok(Node { parts, admin })
+        Ok(Node {
+            parts,
+            admin,
+            reports,
+        })
     }
 
     pub(crate) fn image(&self) -> Arc<Image> {

@@ -15,22 +15,20 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 use crate::board::Board;
 use crate::coordinator::Coordinator;
 use crate::node::{Node, Task, changed};
-use crate::settings::{Settings, check_for_broker};
-use crate::{BrokerReport, Call, MirrorError, Parts, Source, check, coordinator, leader, status};
+use crate::settings::{Settings, check_for_broker, check_level};
+use crate::{Call, CollectReports, MirrorError, Parts, Source};
+use crate::{check, coordinator, inventory, leader, status};
 use milena_metadata::controller::MirrorChange;
 use milena_metadata::mirrors::{Mirror, require_mirrors};
 use milena_metadata::{Image, Refusal};
 use milena_net::LocalBoxFuture;
-use milena_wire::model::mirror::{MirrorResponse, Operation, Properties};
-use milena_wire::model::{BrokerId, shown};
+use milena_wire::model::mirror::{MirrorResponse, MirrorStatus, Operation, Properties};
+use milena_wire::model::shown;
 
 /// Below the default request timeout of clients.
 const OPERATION_TIMEOUT: Duration = Duration::from_secs(28);
 const OPERATIONS_MAX: usize = 16;
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
-
-/// Returns the reports of the brokers that respond, including this one.
-pub type CollectReports = Box<dyn Fn() -> LocalBoxFuture<'static, Vec<(BrokerId, BrokerReport)>>>;
 
 /// The tasks of one mirror.
 struct Running {
@@ -48,14 +46,14 @@ pub fn run(
     reports: CollectReports,
 ) -> LocalBoxFuture<'static, ()> {
     Box::pin(async move {
-        match Node::new(parts) {
-            Ok(node) => serve(Rc::new(node), calls, Rc::new(reports)).await,
+        match Node::new(parts, reports) {
+            Ok(node) => serve(Rc::new(node), calls).await,
             Err(error) => log::error!("mirrors cannot run: {error}"),
         }
     })
 }
 
-async fn serve(node: Rc<Node>, mut calls: mpsc::Receiver<Call>, reports: Rc<CollectReports>) {
+async fn serve(node: Rc<Node>, mut calls: mpsc::Receiver<Call>) {
     let parts = &node.parts;
     let mut images = parts.images.clone();
     let mut mirrors = BTreeMap::new();
@@ -80,7 +78,7 @@ async fn serve(node: Rc<Node>, mut calls: mpsc::Receiver<Call>, reports: Rc<Coll
             _ = samples.tick(), if !mirrors.is_empty() => mirrors.values().for_each(|it| it.board.sample()),
             Some(_) = operations.join_next() => {}
             Some(Call { operation, reply }) = calls.recv(), if operations.len() < OPERATIONS_MAX => {
-                let execution = execute(Rc::clone(&node), operation, Rc::clone(&reports));
+                let execution = execute(Rc::clone(&node), operation);
                 operations.spawn_local(async move {
                     let result = timeout(OPERATION_TIMEOUT, execution).await;
                     // The client may have gone away.
@@ -167,6 +165,11 @@ fn open(
     Source::open(&node.parts.outside, properties, cluster_id)
 }
 
+fn open_known(node: &Node, mirror: &str) -> Result<Source, MirrorError> {
+    let known = find(&node.image(), mirror)?;
+    open(node, &known.properties, Some(&known.source_cluster_id))
+}
+
 fn find(image: &Image, name: &str) -> Result<Arc<Mirror>, MirrorError> {
     let unknown = || Refusal::ResourceNotFound(format!("There is no mirror {}.", shown(name)));
     Ok(image
@@ -177,26 +180,12 @@ fn find(image: &Image, name: &str) -> Result<Arc<Mirror>, MirrorError> {
         .ok_or_else(unknown)?)
 }
 
-async fn execute(
-    node: Rc<Node>,
-    operation: Operation,
-    reports: Rc<CollectReports>,
-) -> Result<MirrorResponse, MirrorError> {
+async fn execute(node: Rc<Node>, operation: Operation) -> Result<MirrorResponse, MirrorError> {
     let image = node.image();
     let mut response = MirrorResponse::default();
     let (name, change) = match operation {
         Operation::Describe { mirror } => {
-            mirror
-                .as_deref()
-                .map(|name| find(&image, name))
-                .transpose()?;
-            let reports = reports().await;
-            let image = node.image();
-            let wanted = image.mirrors.by_name.iter();
-            let wanted = wanted.filter(|(name, _)| mirror.as_ref().is_none_or(|it| it == *name));
-            response.mirrors = wanted
-                .map(|(name, it)| status::describe(&image, (name, it), &reports))
-                .collect();
+            response.mirrors = describe(&node, mirror.as_deref()).await?;
             return Ok(response);
         }
         Operation::Check {
@@ -207,10 +196,7 @@ async fn execute(
         } => {
             let source = match (properties, &mirror) {
                 (Some(properties), _) => open(&node, &properties, None)?,
-                (None, name) => {
-                    let known = find(&image, name.as_deref().unwrap_or_default())?;
-                    open(&node, &known.properties, Some(&known.source_cluster_id))?
-                }
+                (None, name) => open_known(&node, name.as_deref().unwrap_or_default())?,
             };
             let rules: Vec<_> = [(topics, true)]
                 .into_iter()
@@ -219,9 +205,14 @@ async fn execute(
             response.check = check::run(&node, &source, mirror.as_deref(), &rules).await?;
             return Ok(response);
         }
+        Operation::TakeInventory { mirror, topics } => {
+            let source = open_known(&node, &mirror)?;
+            response.inventory =
+                Some(inventory::of_mirror(&node, &source, &mirror, &topics).await?);
+            return Ok(response);
+        }
         Operation::MoveGroup { mirror, group } => {
-            let known = find(&image, &mirror)?;
-            let source = open(&node, &known.properties, Some(&known.source_cluster_id))?;
+            let source = open_known(&node, &mirror)?;
             let coordinator = Coordinator::new(node, mirror, Rc::new(source));
             response.pending = coordinator.move_group(&group).await?;
             return Ok(response);
@@ -252,8 +243,21 @@ async fn execute(
     Ok(response)
 }
 
+/// Returns the status of one mirror or of all.
+async fn describe(node: &Node, mirror: Option<&str>) -> Result<Vec<MirrorStatus>, MirrorError> {
+    mirror.map(|name| find(&node.image(), name)).transpose()?;
+    let reports = (node.reports)().await;
+    let image = node.image();
+    let all = image.mirrors.by_name.iter();
+    let wanted = all.filter(|(name, _)| mirror.is_none_or(|wanted| wanted == *name));
+    let statuses =
+        wanted.map(|(name, definition)| status::describe(&image, (name, definition), &reports));
+    Ok(statuses.collect())
+}
+
 async fn creation(node: &Node, properties: Properties) -> Result<MirrorChange, MirrorError> {
     require_mirrors(&node.image())?;
+    check_level(&properties, &node.image())?;
     let source = open(node, &properties, None)?;
     check::topic_configs(node, &source.settings)?;
     let source_cluster_id = source.view(Some(Vec::new())).await?.cluster_id;
@@ -279,6 +283,7 @@ async fn alteration(
     properties.0.extend(given.0);
     check::topic_configs(node, &Settings::parse(&properties)?)?;
     check_for_broker(&properties)?;
+    check_level(&properties, &node.image())?;
     let connection = |it: &Properties| {
         let mut values = it.0.clone();
         values.retain(|key, _| !key.starts_with("mirror."));

@@ -8,7 +8,9 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use crate::MirrorError;
-use milena_patterns::topic_pattern::TopicPattern;
+use milena_metadata::Image;
+use milena_metadata::mirrors::require_seamless;
+use milena_patterns::name_list::NameList;
 use milena_security::sasl::Jaas;
 use milena_settings::properties::suggest::nearest;
 use milena_wire::model::mirror::Properties;
@@ -16,39 +18,51 @@ use milena_wire::model::shown;
 
 /// The prefix of the topic keys that replace the source's values.
 pub(crate) const TOPIC_CONFIG: &str = "mirror.topic.config.";
+pub(crate) const COPIES_ACLS: &str = "mirror.acls.enable";
+pub(crate) const COPIES_QUOTAS: &str = "mirror.quotas.enable";
+pub(crate) const COPIES_TRANSACTIONS: &str = "mirror.transactions.enable";
+pub(crate) const EXCLUDED_GROUPS: &str = "mirror.groups.exclude";
+pub(crate) const EXCLUDED_KEYS: &str = "mirror.topic.properties.exclude";
+pub(crate) const EXCLUDED_TOPICS: &str = "mirror.topics.exclude";
+pub(crate) const INCLUDED_GROUPS: &str = "mirror.groups.include";
+pub(crate) const SKIPS_DELETED: &str = "mirror.skip.deleted.topics";
 /// The limit on all keys and values together, which are one metadata record.
 const BYTES_MAX: usize = 512 << 10;
 
 /// The keys and their defaults.
-const KEYS: [(&str, &str); 11] = [
-    ("mirror.acls.enable", "false"),
-    ("mirror.groups.exclude", ""),
-    ("mirror.groups.include", ".*"),
+const KEYS: [(&str, &str); 13] = [
+    (COPIES_ACLS, "false"),
+    (EXCLUDED_GROUPS, ""),
+    (INCLUDED_GROUPS, ".*"),
     ("mirror.promotion.quiet.ms", "2000"),
-    ("mirror.quotas.enable", "false"),
+    (COPIES_QUOTAS, "false"),
     ("mirror.replication.factor", "0"),
-    ("mirror.skip.deleted.topics", ".*-repartition"),
+    (SKIPS_DELETED, ".*-repartition"),
     ("mirror.sync.interval.ms", "5000"),
     ("mirror.throttle", "0"),
     ("mirror.tombstone.check", "true"),
-    ("mirror.topic.properties.exclude", ""),
+    (EXCLUDED_KEYS, ""),
+    (EXCLUDED_TOPICS, ""),
+    (COPIES_TRANSACTIONS, "true"),
 ];
 
 pub(crate) struct Settings {
     pub(crate) copies_acls: bool,
     pub(crate) copies_quotas: bool,
-    included_groups: TopicPattern,
-    excluded_groups: TopicPattern,
+    pub(crate) copies_transactions: bool,
+    pub(crate) excluded_topics: NameList,
+    included_groups: NameList,
+    excluded_groups: NameList,
     /// How long the source must have been idle for a planned promotion.
     pub(crate) quiet: Duration,
     pub(crate) replication_factor: Option<i16>,
     /// The topics that continue by themselves when the source deletes records that were not copied.
-    pub(crate) skips_deleted: TopicPattern,
+    pub(crate) skips_deleted: NameList,
     pub(crate) sync_interval: Duration,
     /// Bytes per second for each broker.
     pub(crate) throttle: Option<u64>,
     pub(crate) checks_tombstones: bool,
-    pub(crate) excluded_topic_keys: TopicPattern,
+    pub(crate) excluded_topic_keys: NameList,
     pub(crate) topic_configs: BTreeMap<String, String>,
 }
 
@@ -80,8 +94,8 @@ impl Reader<'_> {
         Ok(Duration::from_millis(ms.max(100).into()))
     }
 
-    fn pattern(&self, key: &str) -> Result<TopicPattern, MirrorError> {
-        let pattern = TopicPattern::new(self.text(key));
+    fn pattern(&self, key: &str) -> Result<NameList, MirrorError> {
+        let pattern = NameList::new(self.text(key));
         pattern.or_else(|error| invalid(format!("{key} is not a regular expression: {error}")))
     }
 }
@@ -107,17 +121,19 @@ impl Settings {
         let factor: i16 = read.value("mirror.replication.factor", "a number of replicas")?;
         let throttle: u64 = read.value("mirror.throttle", "a number of bytes per second")?;
         Ok(Settings {
-            copies_acls: read.flag("mirror.acls.enable")?,
-            copies_quotas: read.flag("mirror.quotas.enable")?,
-            included_groups: read.pattern("mirror.groups.include")?,
-            excluded_groups: read.pattern("mirror.groups.exclude")?,
+            copies_acls: read.flag(COPIES_ACLS)?,
+            copies_quotas: read.flag(COPIES_QUOTAS)?,
+            copies_transactions: read.flag(COPIES_TRANSACTIONS)?,
+            excluded_topics: read.pattern(EXCLUDED_TOPICS)?,
+            included_groups: read.pattern(INCLUDED_GROUPS)?,
+            excluded_groups: read.pattern(EXCLUDED_GROUPS)?,
             quiet: read.millis("mirror.promotion.quiet.ms")?,
             replication_factor: (factor > 0).then_some(factor),
-            skips_deleted: read.pattern("mirror.skip.deleted.topics")?,
+            skips_deleted: read.pattern(SKIPS_DELETED)?,
             sync_interval: read.millis("mirror.sync.interval.ms")?,
             throttle: (throttle > 0).then_some(throttle),
             checks_tombstones: read.flag("mirror.tombstone.check")?,
-            excluded_topic_keys: read.pattern("mirror.topic.properties.exclude")?,
+            excluded_topic_keys: read.pattern(EXCLUDED_KEYS)?,
             topic_configs,
         })
     }
@@ -125,6 +141,15 @@ impl Settings {
     pub(crate) fn includes_group(&self, group: &str) -> bool {
         self.included_groups.matches(group) && !self.excluded_groups.matches(group)
     }
+}
+
+/// Rejects the keys that would stop the mirror on a node of an earlier release.
+pub(crate) fn check_level(properties: &Properties, image: &Image) -> Result<(), MirrorError> {
+    let newer = [COPIES_TRANSACTIONS, EXCLUDED_TOPICS];
+    if newer.iter().any(|key| properties.0.contains_key(*key)) {
+        require_seamless(image)?;
+    }
+    Ok(())
 }
 
 /// Rejects properties that a broker must not use.

@@ -133,6 +133,14 @@ impl SourceView {
         (topic.error == ErrorCode::None && topic.may_be(id)).then_some(topic)
     }
 
+    pub(crate) fn partitions(&self) -> impl Iterator<Item = TopicPartition> {
+        self.topics.iter().flat_map(|(name, topic)| {
+            let name: Arc<str> = name.as_str().into();
+            let indexes = topic.leaders.keys();
+            indexes.map(move |index| TopicPartition::new(Arc::clone(&name), *index))
+        })
+    }
+
     pub(crate) fn check_cluster(&self, expected: &str) -> Result<(), MirrorError> {
         if self.cluster_id == expected {
             return Ok(());
@@ -175,6 +183,11 @@ impl Source {
             settings,
             cluster_id: cluster_id.map(str::to_owned),
         })
+    }
+
+    /// Returns a warning about the properties that are valid for Java's clients, and ignored here.
+    pub(crate) fn ignored_properties(&self) -> Option<String> {
+        aws_iam::ignored_options(&self.properties)
     }
 
     /// Returns the metadata of some topics, or of all.

@@ -12,7 +12,7 @@ use milena_wire::CollectTree as _;
 use milena_wire::model::BrokerId;
 use milena_wire::model::health::{Kind, Problem, Severity};
 use milena_wire::model::mirror::{
-    MirrorStatus, PartitionStatus, Progress, TopicMode, TopicStatus, Totals,
+    Inventory, MirrorStatus, PartitionStatus, Progress, TopicMode, TopicStatus, Totals,
 };
 
 /// A lag below this many milliseconds is that of a mirror that keeps up.
@@ -28,6 +28,7 @@ pub(crate) struct MirrorReport {
     /// Sorted by key.
     pub(crate) partitions: Vec<(PartitionKey, Progress)>,
     pub(crate) notes: Vec<Note>,
+    pub(crate) inventory: Option<Inventory>,
     pub(crate) bytes: u64,
     pub(crate) bytes_per_second: u64,
     pub(crate) lag_decrease_per_second: Option<f64>,
@@ -38,6 +39,9 @@ pub(crate) struct MirrorReport {
 pub(crate) struct Note {
     pub(crate) text: String,
     pub(crate) is_problem: bool,
+    /// Whether its cause also stalls the partitions, so that both are one problem.
+    #[serde(default)]
+    pub(crate) is_outage: bool,
 }
 
 impl Note {
@@ -45,6 +49,7 @@ impl Note {
         Note {
             text: text.to_string(),
             is_problem: true,
+            is_outage: false,
         }
     }
 
@@ -52,6 +57,7 @@ impl Note {
         Note {
             text,
             is_problem: false,
+            is_outage: false,
         }
     }
 }
@@ -67,6 +73,24 @@ impl BrokerReport {
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
+
+    /// Adds whether the log of each partition is intact.
+    pub fn add_integrity(&mut self, is_intact: impl Fn(PartitionKey) -> Option<bool>) {
+        let reports = self.0.iter_mut().map(|(_, report)| report);
+        for (key, progress) in reports.flat_map(|report| &mut report.partitions) {
+            progress.is_intact = is_intact(*key);
+        }
+    }
+}
+
+/// Returns what the leader of a mirror's partition has reported about damage.
+pub(crate) fn is_intact(
+    reports: &[(BrokerId, BrokerReport)],
+    mirror: &str,
+    (leader, key): (BrokerId, PartitionKey),
+) -> Option<bool> {
+    let (_, report) = reports.iter().find(|(broker, _)| *broker == leader)?;
+    report.of(mirror)?.progress(key)?.is_intact
 }
 
 impl MirrorReport {
@@ -138,6 +162,7 @@ pub(crate) fn describe(
         notes: notes.map(|note| note.text.clone()).collect(),
         bytes_per_second: reports.values().map(|it| it.bytes_per_second).sum(),
         seconds_left: None,
+        inventory: reports.values().find_map(|report| report.inventory.clone()),
     };
     if status.totals().lag.is_some() {
         let mut times = reports.values().map(|it| it.seconds_left());
@@ -189,9 +214,14 @@ pub(crate) fn problems(image: &Image, own: (BrokerId, BrokerReport)) -> Vec<Prob
         let notes = reports[0].1.of(name).into_iter().flat_map(|it| &it.notes);
         let noted = notes.filter(|note| note.is_problem).enumerate();
         problems.extend(noted.map(|(index, note)| {
+            let own_subject = format!("note {index}");
             problem(
                 Severity::Warning,
-                &format!("note {index}"),
+                if note.is_outage {
+                    "stalled"
+                } else {
+                    &own_subject
+                },
                 &format!("is incomplete: {}", note.text),
             )
         }));

@@ -19,9 +19,11 @@ use crate::coordinator::{has_had_members, has_members, list_groups, read_offsets
 use crate::source::{Bound, Offsets, bounds};
 use crate::{MirrorError, Source, schemas};
 use milena_client::{Admin, ConfigResource, ConfigResourceType, Each, OffsetAndMetadata};
-use milena_metadata::mirrors::{Selection, pattern};
+use milena_metadata::mirrors::pattern;
 use milena_wire::CollectTree as _;
-use milena_wire::model::mirror::{MirrorStatus, PartitionState, TopicMode, TopicStatus};
+use milena_wire::model::mirror::{
+    Fate, Inventory, MirrorStatus, Operation, PartitionState, TopicMode, TopicStatus,
+};
 use milena_wire::model::{Offset, TopicPartition, shown};
 
 const PARTITIONS_AT_ONCE: usize = 8;
@@ -44,6 +46,8 @@ pub struct Verdict {
     pub differences: Vec<String>,
     /// What could not be compared, or is not copied yet.
     pub unknown: Vec<String>,
+    /// What the source has. The items that are left behind count as differences.
+    pub inventory: Option<Inventory>,
 }
 
 /// The settings of a topic that explain missing records.
@@ -95,9 +99,9 @@ pub fn run<'a>(
 }
 
 impl Verifier<'_> {
-    async fn verify(&self, topics: &str) -> Result<Verdict, MirrorError> {
+    async fn verify(&self, pattern: &str) -> Result<Verdict, MirrorError> {
         let mut verdict = Verdict::default();
-        let topics = self.compare_topics(topics, &mut verdict).await?;
+        let topics = self.compare_topics(pattern, &mut verdict).await?;
         let partitions = topics.iter().flat_map(|topic| {
             (0..)
                 .zip(&topic.partitions)
@@ -124,6 +128,7 @@ impl Verifier<'_> {
                 Err(error) => verdict.unknown.push(format!("{key}: {error}")),
             }
         }
+        self.take_inventory(pattern, &mut verdict).await;
         match schemas::compare(self.source, self.local).await {
             Ok((0, _)) => {}
             Ok((missing, _)) if self.mirror.is_holding_registry => verdict
@@ -137,6 +142,24 @@ impl Verifier<'_> {
         Ok(verdict)
     }
 
+    async fn take_inventory(&self, topics: &str, verdict: &mut Verdict) {
+        let operation = Operation::TakeInventory {
+            mirror: self.mirror.name.clone(),
+            topics: topics.to_owned(),
+        };
+        match self.local.mirror(operation).await {
+            Ok(response) => verdict.inventory = response.inventory,
+            Err(error) => verdict.unknown.push(format!(
+                "what is left behind, because the brokers took no inventory: {error}"
+            )),
+        }
+        if let Some(inventory) = &verdict.inventory {
+            let left = inventory.with_fate(Fate::LeftBehind);
+            verdict.differences.extend(left.map(ToString::to_string));
+            verdict.unknown.extend_from_slice(&inventory.unknown);
+        }
+    }
+
     /// Returns the mirror's topics that can be compared.
     async fn compare_topics(
         &self,
@@ -144,7 +167,6 @@ impl Verifier<'_> {
         verdict: &mut Verdict,
     ) -> Result<Vec<&TopicStatus>, MirrorError> {
         let pattern = pattern(topics)?;
-        let selection = Selection::new(&self.mirror.rules)?;
         let view = self.source.view(None).await?;
         let mirrored = || {
             self.mirror
@@ -152,17 +174,6 @@ impl Verifier<'_> {
                 .iter()
                 .filter(|it| pattern.matches(&it.name))
         };
-        for name in view
-            .topics
-            .keys()
-            .filter(|it| pattern.matches(it) && selection.includes(it))
-        {
-            if mirrored().all(|it| it.name != *name) {
-                verdict
-                    .differences
-                    .push(format!("{} is selected, but not mirrored", shown(name)));
-            }
-        }
         let mut comparable = Vec::new();
         for topic in mirrored() {
             let name = &topic.name;

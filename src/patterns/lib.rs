@@ -7,4 +7,6 @@
 pub mod ecma_regex;
 #[doc(hidden)]
 pub mod java_regex;
+#[doc(hidden)]
+pub mod name_list;
 pub mod topic_pattern;

@@ -28,6 +28,8 @@ pub enum UnusableBatch {
     OldFormat(Offset),
     #[error("the batch at offset {0} has no leader epoch, so replicas could diverge unnoticed")]
     NoEpoch(Offset),
+    #[error("the source sent the batch at offset {0} before its high watermark had reached it")]
+    Early(Offset),
     #[error("the source sent an invalid batch at offset {0}")]
     Invalid(Offset),
 }
@@ -51,7 +53,8 @@ pub fn usable_batches(
         let header = match batch {
             Err(BatchError::Magic(0 | 1)) => Err(UnusableBatch::OldFormat(next)),
             Err(_) => Err(UnusableBatch::Invalid(next)),
-            Ok((it, _)) if it.last_offset() >= high_watermark => Err(UnusableBatch::Invalid(next)),
+            // A source can read its high watermark before the batches, so one may end above it.
+            Ok((it, _)) if it.base_offset >= high_watermark => Err(UnusableBatch::Early(next)),
             Ok((it, _)) if it.partition_leader_epoch.0 < 0 => Err(UnusableBatch::NoEpoch(next)),
             Ok((header, _)) => Ok(header),
         };

@@ -439,6 +439,17 @@ impl Partition {
         Some(followers.not_at(self.log_end))
     }
 
+    /// Whether this replica leads, and an ISR of the required size has stored its whole log. Each
+    /// follower has confirmed that in this leader epoch.
+    pub fn is_stored_by_isr(&self) -> bool {
+        let Some(behind) = self.followers_behind() else {
+            return false;
+        };
+        !self.is_below_min_isr()
+            && self.high_watermark.min(self.stored_end_offset()) == self.log_end
+            && !behind.iter().any(|follower| self.is_in_sync(*follower))
+    }
+
     /// Raises the high watermark to an offset that is committed according to other evidence: the
     /// log start offset, or the end of the remote tier. A checkpoint can be older than both.
     pub fn handle_known_committed(&mut self, offset: Offset, effects: &mut Vec<Effect>) {

@@ -94,6 +94,9 @@ pub struct PartitionBackup {
     /// The sequence of the committed manifest.
     #[serde(default)]
     pub sequence: u64,
+    /// In a promoted mirror partition, the lowest leader epoch of the batches that were not copied.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub first_own_epoch: Option<i32>,
 }
 
 /// The committed offsets of one group.
@@ -225,6 +228,7 @@ impl TopicBackup {
                 .remote()
                 .and_then(|it| it.manifest)
                 .map_or(0, |it| it.sequence),
+            first_own_epoch: partition.first_own_epoch.map(|epoch| epoch.0),
         });
         let origin = image.mirrors.topics.get(&topic.id);
         TopicBackup {

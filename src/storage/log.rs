@@ -228,7 +228,8 @@ impl Log {
         };
         let recovered = recovery::recover(&context, input, now)?;
         let report = recovered.report.clone();
-        let log = Log::of(recovered, disk, directory, config, input, now);
+        let mut log = Log::of(recovered, disk, directory, config, input, now);
+        log.set_copy_boundary(options.boundary.cloned());
         log.verify_recovered_transaction_indexes(options.closed)?;
         Ok((log, report))
     }
@@ -263,6 +264,7 @@ impl Log {
             replacements: 0,
             tail,
             epochs: recovered.epochs,
+            boundary: None,
             damages,
             inspection_generation: 0,
             summaries: Default::default(),
@@ -399,6 +401,7 @@ impl Log {
     /// The checkpoint is written only with the epoch's first batch. An empty epoch cannot diverge,
     /// and a crash with 10,000 logs would otherwise rewrite as many files.
     pub fn assign_epoch(&mut self, epoch: LeaderEpoch) {
+        self.producers.enter_epoch(epoch);
         if epoch <= self.latest_epoch {
             return;
         }

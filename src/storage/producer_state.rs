@@ -30,7 +30,9 @@ pub use snapshot::InvalidSnapshot;
 #[doc(hidden)]
 pub use snapshot::decode as decode_snapshot;
 
-use milena_wire::model::{Offset, ProducerEpoch, ProducerId, Timestamp};
+use crate::leader_epochs::LeaderEpochs;
+use milena_wire::model::mirror::CopyBoundary;
+use milena_wire::model::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
 use milena_wire::record::BatchHeader;
 
 /// The producer fields of a data batch's header.
@@ -172,6 +174,8 @@ pub struct ProducerStates {
     unreplicated: BTreeMap<Offset, Offset>,
     end_offset: Offset,
     expiration_ms: i64,
+    /// Set in a mirror's log until the state has passed the copied batches.
+    boundary_ahead: Option<Box<CopyBoundary>>,
 }
 
 impl ProducerStates {
@@ -184,6 +188,24 @@ impl ProducerStates {
             unreplicated: BTreeMap::new(),
             end_offset: Offset::ZERO,
             expiration_ms,
+            boundary_ahead: None,
+        }
+    }
+
+    /// Prepares for the end of the copied batches, unless `epochs` show that the state is past it.
+    /// Snapshots do not record this.
+    pub(crate) fn expect(&mut self, boundary: Option<&CopyBoundary>, epochs: &LeaderEpochs) {
+        let last_epoch = epochs.epoch_for(self.end_offset + -1);
+        let ahead = boundary.filter(|boundary| last_epoch < Some(boundary.first_own_epoch));
+        self.boundary_ahead = ahead.cloned().map(Box::new);
+    }
+
+    /// Forgets the producers of a mirror's source if `epoch` is beyond the copied batches. Call this
+    /// before a batch of that epoch is checked or applied.
+    pub(crate) fn enter_epoch(&mut self, epoch: LeaderEpoch) {
+        let is_reached = |boundary: &mut Box<CopyBoundary>| boundary.first_own_epoch <= epoch;
+        if let Some(boundary) = self.boundary_ahead.take_if(is_reached) {
+            self.remove_if(|id, _| !boundary.kept_producers.contains(&id.0));
         }
     }
 

@@ -92,6 +92,7 @@ pub(crate) fn recover(
             recovered.recovery_point.max(first.unwrap_or_default())
         },
         segments: &mut recovered.segments,
+        epochs: &recovered.epochs,
         snapshots: taken.snapshots,
         rewritten: Vec::new(),
     };

@@ -48,6 +48,8 @@ pub use batches::{Batches, batches};
 pub use builder::{BatchBuilder, BuildError};
 pub use checksum::BatchChecksum;
 #[doc(hidden)]
+pub use checksum::crc32c;
+#[doc(hidden)]
 pub use closed_batch::append_without_producer;
 pub use closed_batch::{ClosedBatch, with_producer_fields};
 #[doc(hidden)]

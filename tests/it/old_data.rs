@@ -55,6 +55,9 @@ struct Expected {
     /// The end of each topic of a mirror, and whether it is still read-only.
     #[serde(default)]
     mirror_topics: BTreeMap<String, (i64, bool)>,
+    /// Whether the metadata has the end of the promoted copy, and the outcome of its transaction.
+    #[serde(default)]
+    is_promotion_in_metadata: bool,
     /// The responses of the schema registry, by path.
     #[serde(default)]
     registry: BTreeMap<String, serde_json::Value>,
@@ -454,6 +457,11 @@ async fn opens(fixture: &str) {
             let offsets = broker.partition(name, 0).offsets().await.expect("offsets");
             let is_mirrored = image.is_mirrored(&image.topic(name).expect("the topic").id);
             assert_eq!((offsets.end.0, is_mirrored), *expected, "{name}");
+        }
+        if seen.is_promotion_in_metadata {
+            let promoted = &image.topic("promoted").expect("the topic").partitions[0];
+            assert!(image.copy_boundary(promoted).is_some());
+            assert!(image.mirrors.outcomes[0].committed_epoch.is_some());
         }
         let groups = image
             .security

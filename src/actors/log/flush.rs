@@ -27,6 +27,8 @@ pub(crate) const FLUSH_SEQUENCE: i32 = -2;
 pub(super) struct FlushState {
     /// Whether [`FLUSH_SEQUENCE`] applies. Clients must not be able to force flushes.
     is_coordinator_log: bool,
+    /// Whether a mirror's copy is being promoted, which cannot be undone.
+    pub(super) is_sealing: bool,
     in_progress: bool,
     /// A flush was requested while another was running or the log was on a disk thread. It starts
     /// afterwards.
@@ -50,14 +52,9 @@ impl FlushState {
         }
     }
 
-    /// Whether each replica must flush this batch, whatever the topic's flush policy. That applies to
-    /// one with [`FLUSH_SEQUENCE`], and to the control batch that ends a mirror's copy, because the
-    /// promotion that follows it cannot be undone.
+    /// Whether each replica must flush this batch, whatever the topic's flush policy.
     pub(super) fn is_requested_by(&self, header: &BatchHeader) -> bool {
-        if header.is_control() {
-            return !header.is_transactional();
-        }
-        self.is_coordinator_log && header.base_sequence == FLUSH_SEQUENCE
+        self.is_sealing || self.is_coordinator_log && header.base_sequence == FLUSH_SEQUENCE
     }
 }
 

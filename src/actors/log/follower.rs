@@ -6,6 +6,7 @@
 //! was decided, fetched batches are appended only at the offset from which they were fetched, and
 //! a rejected operation changes nothing.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use actix::prelude::*;
@@ -13,8 +14,8 @@ use actix::prelude::*;
 use super::free_space::Writer;
 use super::lifecycle::unlink_later;
 use super::messages::{
-    FollowerReply, FromLog, LeadMirror, NotFollowed, ReadPosition, Replicate, Replicated, Truncate,
-    transactions_of,
+    FollowPromotion, FollowerReply, FromLog, LeadMirror, NotFollowed, ReadPosition, Replicate,
+    Replicated, Truncate, transactions_of,
 };
 use super::truncation_checkpoint::resuming;
 use super::{LogActor, Ownership, Queued, publish_gauges, truncation, writer_of};
@@ -33,6 +34,8 @@ pub(super) type Step = Box<dyn FnOnce(&mut Log) -> StepResult + Send>;
 /// The result of a [`Step`].
 pub(super) enum StepResult {
     Led(LeaderEpoch, Offset),
+    /// These offsets must be flushed now.
+    FlushOwed(Range<Offset>),
     /// The log ends at this offset.
     Position(Offset, Slot<FollowerReply>),
     Refused(NotFollowed, Slot<FollowerReply>),
@@ -111,6 +114,12 @@ impl LogActor {
         }
         match stepped {
             StepResult::Led(epoch, end) => self.notify_partition(FromLog::Led { epoch, end }),
+            StepResult::FlushOwed(offsets) if offsets.is_empty() => {}
+            StepResult::FlushOwed(offsets) => {
+                let end = offsets.end;
+                self.notify_partition(FromLog::FlushOwed(offsets));
+                self.count_for_flush(0, Some(end), false, ctx);
+            }
             StepResult::Position(end, slot) => {
                 self.notify_partition(FromLog::Position { end, slot })
             }
@@ -174,6 +183,20 @@ impl Handler<LeadMirror> for LogActor {
         self.is_mirroring = true;
         let lead = move |log: &mut Log| StepResult::Led(epoch, log.log_end_offset());
         self.take_step(false, Box::new(lead), ctx);
+    }
+}
+
+impl Handler<FollowPromotion> for LogActor {
+    type Result = ();
+
+    fn handle(&mut self, promotion: FollowPromotion, ctx: &mut Context<Self>) {
+        self.with_log(|log| log.set_copy_boundary(promotion.boundary));
+        self.flush.is_sealing = promotion.is_sealing;
+        if promotion.is_sealing {
+            let unflushed =
+                |log: &mut Log| StepResult::FlushOwed(log.recovery_point()..log.log_end_offset());
+            self.take_step(false, Box::new(unflushed), ctx);
+        }
     }
 }
 

@@ -3,6 +3,7 @@
 //! Invariant: the log only sends events, never requests, and sends them in the order in which they
 //! happened.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use actix::prelude::*;
@@ -15,6 +16,7 @@ use milena_replication::fetcher::Position;
 use milena_replication::{Acks, EndedTransaction, Leadership, Transactions, Truncation};
 use milena_storage::producer_state::SequenceError;
 use milena_storage::{AppendError, Log, LogConfig, LogReader};
+use milena_wire::model::mirror::CopyBoundary;
 use milena_wire::model::{LeaderEpoch, Moment, Offset};
 
 /// Appends a batch that the partition has accepted. Rejected unless the log is the leader's in the
@@ -153,6 +155,16 @@ pub enum NotFollowed {
 #[rtype(result = "()")]
 pub struct Reconfigure(pub Arc<LogConfig>);
 
+/// Tells the log of a mirror partition how far its promotion has come. It precedes the role in the
+/// leader epoch that the promotion starts.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub struct FollowPromotion {
+    pub boundary: Option<CopyBoundary>,
+    /// Whether all batches must be flushed before they count as stored, whatever the flush policy.
+    pub is_sealing: bool,
+}
+
 /// Sets the log's role and leader epoch. It is ordered with the partition's other messages, so an
 /// operation that was accepted in one epoch never runs in another.
 #[derive(Message)]
@@ -198,6 +210,8 @@ pub enum FromLog {
         end: Offset,
         slot: Slot<FollowerReply>,
     },
+    /// The records at these offsets count as stored only once they are flushed.
+    FlushOwed(Range<Offset>),
     /// The log is flushed up to this offset.
     OnDisk(Offset),
     /// The log start offset has advanced, but is not checkpointed yet.

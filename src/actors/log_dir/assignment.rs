@@ -484,6 +484,21 @@ impl LogDirs {
         Some((Arc::clone(dir), open_log))
     }
 
+    /// Returns whether the log of a topic has no known damage. That is unknown unless it is open, and
+    /// has been compared with the other replicas after a crash.
+    pub fn is_intact(&self, name: &TopicPartition, topic_id: TopicId) -> Option<bool> {
+        let (dir, log) = self.open_log(name)?;
+        let gauges = &log.gauges;
+        let is_damaged = log.reader.damages_count() > 0
+            || dir.logs.expected_damages().contains_key(name)
+            || gauges.has_failed()
+            || gauges.is_being_replaced()
+            || gauges.gaps().is_lost();
+        let is_known =
+            log.topic_id == Some(topic_id) && (is_damaged || !gauges.gaps().is_pending());
+        is_known.then_some(!is_damaged)
+    }
+
     /// Moves an open log to another directory, even if the source has failed in the meantime. A
     /// concurrent lookup always finds it in one of the two.
     pub(crate) fn move_log(

@@ -23,6 +23,7 @@ use milena_storage::{
     ClosedLog, DamagedTail, Log, LogConfig, RecoveryInput, RecoveryOptions, RecoveryReport,
     StorageError,
 };
+use milena_wire::model::mirror::CopyBoundary;
 use milena_wire::model::{Offset, TopicId, TopicPartition, Uuid};
 
 /// The location and settings of a log that is about to be opened.
@@ -44,6 +45,7 @@ pub(crate) struct LogLoader {
     /// Whether the controller knows that this replica may have lost records.
     pub(crate) is_unverified: bool,
     pub(crate) config: Arc<LogConfig>,
+    pub(crate) boundary: Option<CopyBoundary>,
     /// Random bytes for the segment jitter and for the name of a `-stray` directory.
     pub(crate) random: [u8; 16],
     pub(crate) clock: Clock,
@@ -108,6 +110,7 @@ impl LogLoader {
             dir.logs.disown(&self.name);
         }
         log.set_config(Arc::clone(&self.config));
+        log.set_copy_boundary(self.boundary.clone());
         log.bound_open_files(Arc::clone(self.dir.device.open_files()));
         log.bound_producers(self.dir.device.producer_memory());
         log.watch_damage(Arc::clone(self.dir.logs.suspects()) as Arc<_>);
@@ -174,6 +177,7 @@ impl LogLoader {
             producer_memory: Some(self.dir.device.producer_memory()),
             is_complete: !self.dir.startup.may_lack_records(),
             damaged_tail: self.damaged_tail(),
+            boundary: self.boundary.as_ref(),
         };
         let (mut log, report) = Log::open_with(disk, path.clone(), config, &input, now, options)?;
         log_recovery(&self.name, &report);

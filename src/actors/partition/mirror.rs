@@ -11,13 +11,13 @@ use std::time::Duration;
 
 use actix::prelude::*;
 
-use super::PartitionActor;
 use super::epoch_skip::SkipEpoch;
 use super::messages::{Append, AppendReply, PartitionRequest, WriteError};
+use super::{PartitionActor, lookup};
 use crate::log::LogActor;
 use crate::log::messages::{
-    AppendMarker, AppendToLog, ChangeRole, FollowerReply, LeadMirror, NotFollowed, PendingDelete,
-    ReadPosition, Replicate, Truncate,
+    AppendMarker, AppendToLog, ChangeRole, FollowPromotion, FollowerReply, LeadMirror, NotFollowed,
+    PendingDelete, ReadPosition, Replicate, Truncate,
 };
 use crate::runtime::gather::{Slot, reply_to};
 use milena_metadata::mirrors::MirrorPartition;
@@ -40,7 +40,7 @@ pub(super) struct Mirrored {
     pub(super) awaited_commit: Offset,
 }
 
-/// Appends a control batch that ends the copied records, and replies once it is committed.
+/// Appends a control batch after the copied records, and replies once it is committed.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct AppendSeal {
@@ -59,6 +59,30 @@ pub struct ListFollowersBehind {
     pub slot: Slot<Vec<BrokerId>>,
 }
 
+/// Returns whether enough replicas have flushed the whole log of a partition that is being sealed.
+/// The slot is dropped unless the replica leads in that epoch.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub struct CheckSeal {
+    pub epoch: LeaderEpoch,
+    pub slot: Slot<bool>,
+}
+
+impl PartitionRequest for CheckSeal {
+    fn refuse(self) {}
+}
+
+impl Handler<CheckSeal> for PartitionActor {
+    type Result = ();
+
+    fn handle(&mut self, check: CheckSeal, _: &mut Context<Self>) {
+        // A follower fetches in the epoch of a seal only from offsets that it has flushed.
+        if self.is_sealing() && self.partition.leader_epoch() == check.epoch {
+            check.slot.reply(self.partition.is_stored_by_isr());
+        }
+    }
+}
+
 impl PartitionRequest for AppendSeal {
     fn refuse(self) {
         self.slot.reply(Err(AppendRefusal::NotLeader.into()));
@@ -73,7 +97,7 @@ impl Handler<AppendSeal> for PartitionActor {
     type Result = ();
 
     fn handle(&mut self, seal: AppendSeal, _: &mut Context<Self>) {
-        if !matches!(self.mirror_state(), Some(PartitionState::Sealing { .. })) {
+        if !self.is_sealing() {
             return seal.refuse();
         }
         let epoch = match self.partition.handle_append(Acks::All, Some(seal.epoch)) {
@@ -140,13 +164,26 @@ impl PartitionActor {
         self.mirror_state().is_some_and(PartitionState::is_copy)
     }
 
+    fn is_sealing(&self) -> bool {
+        matches!(self.mirror_state(), Some(PartitionState::Sealing { .. }))
+    }
+
     pub(super) fn assign_mirror(&mut self, metadata: Option<Arc<MirrorPartition>>) {
+        if self.mirror.as_ref().map(|mirror| &mirror.metadata) == metadata.as_ref() {
+            return;
+        }
         let awaited_commit = self.mirror.as_ref().map(|it| it.awaited_commit);
         self.mirror = metadata.map(|metadata| {
             Box::new(Mirrored {
                 metadata,
                 awaited_commit: awaited_commit.unwrap_or_default(),
             })
+        });
+        let image = self.latest_image.load();
+        let partition = lookup::find(&image, &self.key);
+        self.log.do_send(FollowPromotion {
+            boundary: partition.and_then(|(_, partition)| image.copy_boundary(partition)),
+            is_sealing: self.is_sealing(),
         });
     }
 

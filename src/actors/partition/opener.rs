@@ -360,6 +360,7 @@ impl PartitionOpener {
                     is_unverified: recorded == LOST_DIRECTORY
                         || partition.unverified_isr_member() == Some(self.broker),
                     config: Arc::clone(&rules.log),
+                    boundary: image.copy_boundary(partition),
                     random: (self.random)(),
                     clock: self.clock,
                 },

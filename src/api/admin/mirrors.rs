@@ -57,8 +57,8 @@ async fn handle(
             "The operation is invalid, or exceeds {REQUEST_BYTES_MAX} bytes."
         ))
     })?;
-    let is_describe = matches!(operation, Operation::Describe { .. });
-    let needed = if is_describe {
+    let is_status = operation.is_status();
+    let needed = if is_status {
         AclOperation::Describe
     } else {
         AclOperation::Alter
@@ -70,7 +70,7 @@ async fn handle(
         .reports
         .as_ref()
         .ok_or(ErrorCode::UnsupportedVersion)?;
-    if is_describe {
+    if is_status {
         return node.mirrors(operation).await;
     }
     let mut pending = audit::begin(context, json!(operation.clone().public()));

@@ -79,7 +79,7 @@ fn every_version_lists_the_table_and_the_features_it_can_represent() {
                 ("eligible.leader.replicas.version", 0, 1),
                 ("group.version", 0, 1),
                 ("metadata.version", 7, 33),
-                ("milena.metadata.version", 1, 6),
+                ("milena.metadata.version", 1, 7),
                 ("share.version", 0, 2),
                 ("streams.version", 0, 1),
                 ("transaction.version", 0, 2),
@@ -92,7 +92,7 @@ fn every_version_lists_the_table_and_the_features_it_can_represent() {
                     ("eligible.leader.replicas.version", 1, 1),
                     ("group.version", 1, 1),
                     ("metadata.version", 33, 33),
-                    ("milena.metadata.version", 6, 6),
+                    ("milena.metadata.version", 7, 7),
                     ("share.version", 2, 2),
                     ("streams.version", 1, 1),
                     ("transaction.version", 2, 2)

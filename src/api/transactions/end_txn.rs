@@ -7,7 +7,10 @@
 use super::common::{CLIENT_WAIT, code_for, failure, send_to_coordinator};
 use crate::gateway::Gateway;
 use crate::request_context::{Operation, RequestContext, Resource, authorize};
-use milena_coordination::transaction::messages::{ClientVersion, End, Reply, Request};
+use milena_coordination::transaction::messages::{
+    ClientVersion, End, Reply, Request, TransactionError,
+};
+use milena_metadata::mirrors::RepeatedCommit;
 use milena_wire::message;
 use milena_wire::model::{ErrorCode, ProducerEpoch, ProducerId};
 use milena_wire::protocol::messages::{EndTxnRequest, EndTxnResponse};
@@ -40,7 +43,11 @@ pub(crate) async fn handle(
             ClientVersion::V1
         },
     });
-    match send_to_coordinator(gateway, id, end, CLIENT_WAIT).await {
+    let mut reply = send_to_coordinator(gateway, id, end, CLIENT_WAIT).await;
+    if request.committed && reply == Reply::Failed(TransactionError::InvalidProducerIdMapping) {
+        reply = reply_for_mirrored(gateway, &request).unwrap_or(reply);
+    }
+    match reply {
         Reply::End(producer_id, producer_epoch) => {
             if request.committed {
                 outcomes.commits.inc();
@@ -54,6 +61,20 @@ pub(crate) async fn handle(
         }
         reply => refuse(code_for(failure(reply), version, FIRST_FENCED)),
     }
+}
+
+/// Responds as the source of a mirror would have, if a promotion has kept the producer's outcome.
+fn reply_for_mirrored(gateway: &Gateway, request: &EndTxnRequest) -> Option<Reply> {
+    let producer_id = ProducerId(request.producer_id);
+    let producer = (producer_id, ProducerEpoch(request.producer_epoch));
+    let mirrors = &gateway.image.load().mirrors;
+    Some(
+        match mirrors.repeat_commit(&request.transactional_id, producer)? {
+            RepeatedCommit::Confirmed(epoch) => Reply::End(producer_id, epoch),
+            RepeatedCommit::Fenced => Reply::Failed(TransactionError::ProducerFenced),
+            RepeatedCommit::NotCommitted => Reply::Failed(TransactionError::InvalidTxnState),
+        },
+    )
 }
 
 fn refuse(error: ErrorCode) -> EndTxnResponse {

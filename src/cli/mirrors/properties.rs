@@ -5,8 +5,9 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use crate::client_properties::{properties_of, warn_about_ignored};
+use crate::client_properties::{last_value, properties_of, warn_about_ignored};
 use crate::foreign_settings::add_default_ports;
+use crate::profiles::in_kafka_terms;
 use milena_net::tls::TlsSettings;
 use milena_settings::properties::providers::Providers;
 use milena_wire::model::mirror::Properties;
@@ -17,6 +18,13 @@ const OWN_PREFIXES: [&str; 5] = ["mirror.", "aws.", "basic.auth.", "bearer.auth.
 
 pub(super) fn read(file: Option<&Path>, given: &[String]) -> Result<Properties, String> {
     let mut pairs = properties_of(file, given)?;
+    let providers = Providers::new(|key| last_value(&pairs, key));
+    pairs.retain(|(key, _)| !key.starts_with("config.providers"));
+    for (key, value) in &mut pairs {
+        let resolved = providers.resolve(value);
+        *value = resolved.map_err(|error| format!("{key}: {error}"))?;
+    }
+    let mut pairs = in_kafka_terms(pairs)?;
     add_default_ports(&mut pairs);
     let mut client = pairs.clone();
     client.retain(|(key, value)| {
@@ -25,12 +33,6 @@ pub(super) fn read(file: Option<&Path>, given: &[String]) -> Result<Properties, 
     });
     warn_about_ignored(&client);
     let mut all: BTreeMap<String, String> = pairs.into_iter().collect();
-    let providers = Providers::new(|key| all.get(key).map(String::as_str));
-    all.retain(|key, _| !key.starts_with("config.providers"));
-    for (key, value) in &mut all {
-        let resolved = providers.resolve(value);
-        *value = resolved.map_err(|error| format!("{key}: {error}"))?;
-    }
     for prefix in ["", REGISTRY] {
         let tls = TlsSettings::read(|key| all.get(&format!("{prefix}{key}")).cloned());
         let changes = tls.and_then(|tls| tls.inlined());

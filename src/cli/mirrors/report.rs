@@ -6,7 +6,8 @@ use crate::session::Session;
 use crate::table::{self, Table};
 use milena_mirror::verify::Verdict;
 use milena_wire::model::mirror::{
-    Check, MirrorStatus, PartitionState, PartitionStatus, Promotion, TopicStatus, Totals,
+    Check, Fate, Inventory, MirrorStatus, PartitionState, PartitionStatus, Promotion, TopicStatus,
+    Totals,
 };
 use milena_wire::model::{ShortDuration, shown};
 
@@ -156,9 +157,46 @@ pub(super) fn failures(mirror: &MirrorStatus) -> Vec<String> {
     errors(mirror, |it| matches!(it.state, PartitionState::Failed(_)))
 }
 
+/// Returns the lines about what an inventory copies, and what it excludes on request.
+pub(super) fn accounted_for(inventory: &Inventory) -> impl Iterator<Item = String> {
+    let copied = (!inventory.entries.is_empty()).then(|| format!("copied: {}", inventory.copied()));
+    let excluded = inventory.with_fate(Fate::Excluded);
+    copied.into_iter().chain(excluded.map(ToString::to_string))
+}
+
+fn warnings(inventory: &Inventory) -> impl Iterator<Item = String> {
+    inventory
+        .warnings
+        .iter()
+        .map(|text| format!("note: {text}"))
+}
+
+/// Returns the lines about what an inventory leaves behind, or may leave behind.
+pub(super) fn omissions(inventory: &Inventory) -> impl Iterator<Item = String> {
+    let left = inventory.with_fate(Fate::LeftBehind);
+    let unknown = inventory.unknown.iter();
+    left.map(ToString::to_string)
+        .chain(unknown.map(|text| format!("unknown: {text}")))
+        .chain(warnings(inventory))
+}
+
+/// Returns the notes of a mirror, and what else its latest inventory leaves behind.
+pub(super) fn notes(mirror: &MirrorStatus) -> impl Iterator<Item = String> {
+    let inventories = mirror.inventory.iter();
+    let left = inventories.flat_map(|inventory| inventory.with_fate(Fate::LeftBehind));
+    let others = left.filter(|entry| {
+        !mirror
+            .notes
+            .iter()
+            .any(|note| note.ends_with(&entry.reason))
+    });
+    let notes = mirror.notes.iter().cloned();
+    notes.chain(others.map(ToString::to_string))
+}
+
 fn print_notes(session: &Session, mirrors: &[MirrorStatus]) {
     for mirror in mirrors {
-        for line in errors(mirror, |_| true).iter().chain(&mirror.notes) {
+        for line in errors(mirror, |_| true).into_iter().chain(notes(mirror)) {
             session.note(&format!("{}: {line}", mirror.name));
         }
     }
@@ -188,6 +226,7 @@ pub(super) fn check(check: &Check) -> String {
             size(check.free_bytes)
         ),
     ];
+    lines.extend(check.inventory.iter().flat_map(accounted_for));
     lines.extend(check.findings.iter().map(|it| {
         let level = if it.is_error { "error" } else { "note" };
         format!("{level}: {}", it.message)
@@ -265,6 +304,9 @@ pub(super) fn verdict(verdict: &Verdict) -> String {
             "One of the clusters has already compacted {} records and deleted {} offsets.",
             verdict.compacted, verdict.expired
         ));
+    }
+    if let Some(inventory) = &verdict.inventory {
+        lines.extend(accounted_for(inventory).chain(warnings(inventory)));
     }
     lines.extend(
         verdict

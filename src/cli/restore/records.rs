@@ -100,6 +100,13 @@ fn add_topic(contents: &TopicContents, node: BrokerId, records: &mut Vec<Metadat
             leader_epoch: old_epoch.saturating_add(LEADER_EPOCH_MARGIN),
             partition_epoch: 0,
         });
+        if let Some(epoch) = topic.partition(partition).first_own_epoch {
+            records.push(MetadataRecord::FirstOwnEpoch {
+                topic_id: topic.id,
+                partition,
+                epoch,
+            });
+        }
         if let Some(manifest) = contents.manifests.get(&partition) {
             let mut log = remote_log_of(manifest);
             log.log_start = contents.offsets(partition).start;

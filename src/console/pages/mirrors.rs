@@ -8,7 +8,7 @@ use crate::error::Result;
 use crate::format;
 use crate::layout::Page;
 use crate::widgets::{self, Tone, badge, name, stat, table};
-use milena_wire::model::mirror::{MirrorStatus, Operation, TopicStatus, Totals};
+use milena_wire::model::mirror::{Fate, Inventory, MirrorStatus, Operation, TopicStatus, Totals};
 use milena_wire::model::{ShortDuration, shown};
 
 const UNKNOWN: &str = "Unknown";
@@ -66,6 +66,33 @@ fn mirror_section(cx: &Context, mirror: &MirrorStatus) -> Markup {
             (stat("Time left", duration(left_ms), format_args!("at {}/s", format::bytes(mirror.bytes_per_second))))
         } }
         (widgets::card("Topics", &html! { (table(&headings, &rows)) (pages) }))
+        (widgets::card("Inventory of the source", &inventory(mirror.inventory.as_ref())))
+    }
+}
+
+fn inventory(inventory: Option<&Inventory>) -> Markup {
+    let Some(inventory) = inventory else {
+        let help =
+            html! { "It is taken once the mirror has been started, while the source responds." };
+        return widgets::empty("No inventory", &help);
+    };
+    let rows = html! { @for entry in &inventory.entries { tr {
+        @let tone = match entry.fate {
+            Fate::LeftBehind => Tone::Warn,
+            Fate::Excluded => Tone::Plain,
+            Fate::Copied => Tone::Good,
+        };
+        td { (badge(tone, format::sentence(entry.fate.label()).trim_end_matches('.'))) }
+        td { (entry.amount()) }
+        td.wrap { (entry.listed_names()) }
+        td.wrap { (shown(&entry.reason).up_to(TEXT_BYTES_MAX)) }
+    } } };
+    html! {
+        @for text in inventory.unknown.iter().chain(&inventory.warnings) {
+            p.notice.warn { (format::sentence(&shown(text).up_to(TEXT_BYTES_MAX).to_string())) }
+        }
+        (table(&["State", "Items", "Names", "Reason"], &rows))
+        p.muted { "As of " (inventory.time.to_utc_text()) }
     }
 }
 

@@ -18,6 +18,7 @@ use milena_client::{IsolationLevel, TopicDescription, TopicPartitionInfo};
 use milena_security::acl::{AclOperation, ResourceType};
 use milena_wire::model::{TopicPartition, is_internal};
 
+const READ_ONLY: &str = "Read-only mirror";
 const COUNT_METHOD: &str = "counted by offsets, with transaction markers";
 
 fn record_count(cx: &Context, topic: &str, partitions: usize, load: &Load) -> String {
@@ -47,7 +48,10 @@ pub(crate) fn list(cx: &Context) -> Page {
     let rows = html! { @for topic in page {
         @let load = activity.load(&topic.name);
         tr {
-            td.wrap { (widgets::topic_link(&topic.name)) }
+            td.wrap {
+                (widgets::topic_link(&topic.name))
+                @if cx.state.host.mirror_of(&topic.name).is_some() { " " (badge(Tone::Plain, READ_ONLY)) }
+            }
             td { (health(topic)) }
             td.number { (format::count(topic.partitions)) }
             td.number { (topic.replication_factor) }
@@ -92,26 +96,31 @@ pub(super) fn tabbed(cx: &Context, topic: &TopicDescription, body: Markup) -> Pa
     let to = |path| link(path, &[("topic", &topic.name)]);
     let offers =
         |operation| !topic.is_internal && cx.offers(operation, ResourceType::Topic, &topic.name);
+    let mirror = cx.state.host.mirror_of(&topic.name);
+    let offers_change = |operation| mirror.is_none() && offers(operation);
     let actions = html! {
         @if offers(AclOperation::Alter) || offers(AclOperation::Delete) { details.menu {
             summary.button { "Manage" }
             div {
-                @if offers(AclOperation::Alter) { a href=(to("/topic/add-partitions")) { "Add partitions" } }
+                @if offers_change(AclOperation::Alter) { a href=(to("/topic/add-partitions")) { "Add partitions" } }
                 @if cx.offers_on_cluster(AclOperation::Alter) { a href=(to("/balance/replicate")) { "Replication factor" } }
-                @if offers(AclOperation::Delete) {
-                    a.destructive href=(to("/topic/delete-records")) { "Delete records" }
-                    a.destructive href=(to("/topic/delete")) { "Delete topic" }
-                }
+                @if offers_change(AclOperation::Delete) { a.destructive href=(to("/topic/delete-records")) { "Delete records" } }
+                @if offers(AclOperation::Delete) { a.destructive href=(to("/topic/delete")) { "Delete topic" } }
             }
         } }
-        @if offers(AclOperation::Write) { a.button.primary href=(to("/topic/produce")) { "Produce record" } }
+        @if offers_change(AclOperation::Write) { a.button.primary href=(to("/topic/produce")) { "Produce record" } }
     };
     let replicas = topic
         .partitions
         .first()
         .map_or(0, |partition| partition.replicas.len());
     Page::new(&topic.name, body)
-        .subtitle(html! { (format::plural(topic.partitions.len(), "partition")) " · replication factor " (replicas) })
+        .subtitle(html! {
+            (format::plural(topic.partitions.len(), "partition")) " · replication factor " (replicas)
+            @if let Some(mirror) = &mirror {
+                " · " (badge(Tone::Plain, READ_ONLY)) " until " a href="/mirrors" { (widgets::name(mirror)) } " promotes it"
+            }
+        })
         .actions(actions)
         .tabs(vec![
             ("Overview", to("/topic")),

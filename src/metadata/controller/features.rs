@@ -97,9 +97,9 @@ const ELR_VERSION: &str = "eligible.leader.replicas.version";
 /// Unset, it allows the records of stored format 2. Level 1 adds reassignments and eligible leader
 /// replicas; level 2 adds ACLs, credentials, quotas and delegation tokens; level 3 adds tiered
 /// storage; level 4 adds broker modes and rebalances; level 5 adds the [`access_rules`]; level 6
-/// adds mirrors.
+/// adds mirrors, and level 7 their promotion without a control record.
 pub const RECORDS_VERSION: &str = "milena.metadata.version";
-pub const RECORDS_VERSION_MAX: i16 = 6;
+pub const RECORDS_VERSION_MAX: i16 = 7;
 
 /// Returns the level of [`RECORDS_VERSION`]. Check it on the planned image before writing a record
 /// that needs a level above 1. Every cluster with a registered broker is at level 1 or higher.
@@ -195,8 +195,9 @@ impl Planner<'_, '_> {
     /// Returns why [`RECORDS_VERSION`] cannot be lowered. `loses` is whether it would fall below a
     /// level.
     fn downgrade_obstacle(&self, loses: impl Fn(i16) -> bool) -> Option<&'static str> {
+        let loses_mirrors = loses(mirror::LEVEL) || loses(mirror::SEAMLESS_LEVEL);
         Some(
-            if loses(mirror::LEVEL) && self.image().mirrors != MirrorsImage::default() {
+            if loses_mirrors && self.image().mirrors != MirrorsImage::default() {
                 "The cluster has or has had a mirror, whose records nodes at that level cannot read."
             } else if loses(operations::LEVEL)
                 && self.image().operations != OperationsImage::default()

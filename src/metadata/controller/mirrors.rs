@@ -10,6 +10,7 @@ mod partitions;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -18,10 +19,14 @@ pub use self::partitions::PartitionReport;
 use super::partitions::too_many_partitions;
 use super::requests::{NewPartitions, NewTopic};
 use super::{PARTITIONS_PER_REQUEST_MAX, Planner};
-use crate::mirrors::{Mirror, MirrorTopic, RegistryHold, Selection, pattern, require_mirrors};
+use crate::mirrors::{
+    Mirror, MirrorTopic, RegistryHold, Selection, TransactionOutcome, pattern, require_mirrors,
+    require_seamless,
+};
 use crate::schema_ids::{self, ELECTION_GAP};
 use crate::topic_policy::NameRule;
 use crate::{MetadataRecord, Refusal, TopicImage};
+use milena_wire::CollectTree as _;
 use milena_wire::model::mirror::{Action, Properties, REGISTRY_URL, TopicMode};
 use milena_wire::model::{
     BrokerId, LeaderEpoch, Offset, Timestamp, TopicId, shown, validate_topic_name,
@@ -67,6 +72,10 @@ pub enum MirrorChange {
         leader: BrokerId,
         partitions: Vec<PartitionReport>,
     },
+    /// Ends the first copy of these partitions.
+    EndFirstCopy(Vec<(TopicId, i32)>),
+    /// Adds to the outcomes of transactions, before the seal of their topics.
+    KeepOutcomes(Vec<TransactionOutcome>),
 }
 
 /// A topic of the source.
@@ -89,9 +98,19 @@ impl Mirror {
         }
     }
 
+    /// The opposite rule stays, because it shows what a promotion has ended.
     fn add_rule(&mut self, pattern: &str, includes: bool) {
-        self.rules.retain(|(other, _)| other != pattern);
-        self.rules.push((pattern.to_owned(), includes));
+        let rule = (pattern.to_owned(), includes);
+        self.rules.retain(|other| *other != rule);
+        self.rules.push(rule);
+    }
+
+    /// Whether the rules and the promotions can take this pattern too.
+    fn has_room_for(&self, pattern: &str) -> bool {
+        let known: BTreeSet<&str> = self.rules.iter().map(|(text, _)| &**text).collect_tree();
+        known.len().max(self.promotions.len()) < PATTERNS_MAX
+            || known.contains(pattern)
+            || pattern == ".*"
     }
 }
 
@@ -152,10 +171,12 @@ impl Planner<'_, '_> {
             }
             MirrorChange::FreeRegistry => {}
             MirrorChange::Report { leader, partitions } => {
-                if self.apply_reports(leader, partitions) {
+                if self.apply_reports(leader, partitions, now) {
                     self.end_promotions(name, &mut mirror);
                 }
             }
+            MirrorChange::EndFirstCopy(keys) => self.end_first_copies(keys),
+            MirrorChange::KeepOutcomes(outcomes) => self.keep_outcomes(outcomes)?,
         }
         if self.image().mirrors.by_name.get(name).map(Arc::as_ref) != Some(&mirror) {
             self.write(MetadataRecord::Mirror {
@@ -164,6 +185,20 @@ impl Planner<'_, '_> {
             });
         }
         Ok(results)
+    }
+
+    /// Puts new outcomes before the known ones, and drops the oldest beyond the limit.
+    fn keep_outcomes(&mut self, mut outcomes: Vec<TransactionOutcome>) -> Result<(), Refusal> {
+        require_seamless(self.image())?;
+        let known = &self.image().mirrors.outcomes;
+        outcomes.extend(known.iter());
+        let mut keys = BTreeSet::new();
+        outcomes.retain(|outcome| keys.insert(outcome.key()));
+        outcomes.truncate(TransactionOutcome::COUNT_MAX);
+        if *outcomes != **known {
+            self.write(MetadataRecord::TransactionOutcomes { outcomes });
+        }
+        Ok(())
     }
 
     /// Rejects a change of a topic that only its mirror may make.
@@ -286,13 +321,11 @@ impl Planner<'_, '_> {
         now: Timestamp,
     ) -> Result<Vec<Result<(), Refusal>>, Refusal> {
         let matching = self.matching(name, topics)?;
-        let is_new = |list: &[(String, bool)]| list.iter().all(|(other, _)| other != topics);
-        let is_full = mirror.rules.len().max(mirror.promotions.len()) >= PATTERNS_MAX;
         let adds_pattern = matches!(
             action,
             Action::Start { .. } | Action::Promote | Action::Stop
         );
-        if is_full && adds_pattern && is_new(&mirror.rules) && topics != ".*" {
+        if adds_pattern && !mirror.has_room_for(topics) {
             return invalid(format!(
                 "A mirror has at most {PATTERNS_MAX} topic patterns. Use .* or an earlier pattern."
             ));

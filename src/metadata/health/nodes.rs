@@ -53,6 +53,7 @@ pub(super) fn problems(facts: &Facts<'_>) -> Vec<Problem> {
                 .flat_map(|it| own_problems(broker.id, it)),
         );
     }
+    merge_mirror_problems(&mut problems);
     problems.extend(facts.controllers.values().flatten().cloned());
     problems.extend(hidden_by_certificates(facts));
     problems.extend(ignored_rules(facts));
@@ -79,6 +80,23 @@ fn ignored_rules(facts: &Facts<'_>) -> Vec<Problem> {
         Problem::new(Severity::Critical, Kind::RulesIgnored, message, "stop or upgrade it").on(*id)
     });
     problems.collect()
+}
+
+/// Combines what several brokers report about a mirror, because its source affects them all.
+fn merge_mirror_problems(problems: &mut Vec<Problem>) {
+    for problem in std::mem::take(problems) {
+        let is_same = |known: &&mut Problem| {
+            problem.is(Kind::Mirror) && known.is(Kind::Mirror) && known.subject == problem.subject
+        };
+        match (problems.iter_mut().find(is_same), problem.node) {
+            (Some(known), Some(node)) => {
+                known.message += &format!("; also on node {node}");
+                known.partitions.extend(problem.partitions);
+                known.partitions.truncate(Problem::PARTITIONS_MAX);
+            }
+            _ => problems.push(problem),
+        }
+    }
 }
 
 /// Returns the problems that a node can find without the other nodes.

@@ -1,101 +1,50 @@
-//! Decides when a planned promotion loses nothing, and watches the source afterwards.
+//! Runs the planned promotions: collects the facts for their [state machines](crate::promotion), and
+//! performs their steps. It also watches the source after a promotion.
 //!
-//! Invariant: the topics of one promotion are sealed together. By then their source has been idle
-//! for the quiet time and has no open transaction, and all records, offsets and schemas are copied.
+//! Invariant: the topics of one promotion are sealed together.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::Instant;
-
 use super::groups::has_members;
 use super::{Coordinator, Notes, copying};
-use crate::MirrorError;
 use crate::board::Board;
 use crate::node::{changed, some_of};
-use crate::source::{Bound, Offsets, bounds};
-use crate::status::Note;
+use crate::promotion::{FinalCopy, GroupFacts, PartitionFacts, Promotion, Step, Survey, Waiting};
+use crate::settings::COPIES_TRANSACTIONS;
+use crate::source::{Bound, Offsets, SourceView, known_bounds};
+use crate::status::{Note, is_intact};
+use crate::{MirrorError, transactions};
+use milena_metadata::Image;
 use milena_metadata::controller::MirrorChange;
-use milena_metadata::mirrors::{MirrorTopic, pattern};
-use milena_metadata::{Image, TopicImage};
-use milena_wire::model::health::{Kind, Problem, Severity};
+use milena_metadata::mirrors::{TransactionOutcome, is_seamless, pattern};
+use milena_patterns::topic_pattern::TopicPattern;
+use milena_wire::CollectTree as _;
 use milena_wire::model::mirror::{PartitionState, TopicMode};
-use milena_wire::model::{TopicPartition, shown};
+use milena_wire::model::{TopicPartition, is_internal, shown};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The source's end offsets, and since when it has had them.
-type Quiet = Option<(Offsets, Instant)>;
-
-/// What a promotion waits for.
-#[derive(Debug, thiserror::Error)]
-enum Waiting {
-    #[error("the source still receives records in {0}; stop their producers")]
-    Producers(String),
-    #[error("the source must stay idle for mirror.promotion.quiet.ms")]
-    Quiet,
-    #[error("records of {0} are not copied yet")]
-    Records(String),
-    #[error(
-        "a transaction is open in {0}; it ends with its producer's transaction.timeout.ms, unless it hangs in the source"
-    )]
-    Transactions(String),
-    #[error("{0} cannot follow the source; --describe says why")]
-    Topics(String),
-    #[error(
-        "{0} is damaged here; unless a replica repairs it, delete the topic, which the mirror then copies again"
-    )]
-    Damage(String),
-    #[error(
-        "`milena cluster health` lists only the first damaged partitions, so these topics may be damaged too; repair the listed ones first"
-    )]
-    UnlistedDamage,
-    #[error("the group {0} still consumes in the source, and has not reached the end")]
-    Consumers(String),
-    #[error("the offsets of the group {0} are not copied: {1}")]
-    Offsets(String, String),
-    #[error("{0}")]
-    Failed(#[from] MirrorError),
-}
-
-/// Names the partitions whose offset in `found` is not acceptable beside that in `ends`.
-fn differing(ends: &Offsets, found: &Offsets, is_acceptable: fn(i64) -> bool) -> Option<String> {
-    let is_wrong = |key: &&TopicPartition| {
-        found
-            .get(*key)
-            .zip(ends.get(*key))
-            .is_none_or(|(found, end)| !is_acceptable(*found - *end))
-    };
-    Some(some_of(ends.keys().filter(is_wrong))).filter(|names| !names.is_empty())
-}
-
-/// Requires that no leader of these partitions has known damage, which the source can still replace.
-fn exclude_damage(problems: &[Problem], partitions: &[TopicPartition]) -> Result<(), Waiting> {
-    let is_damage = |it: &&Problem| it.is(Kind::LogDamaged) && it.severity == Severity::Critical;
-    let lists = || problems.iter().filter(is_damage).map(|it| &it.partitions);
-    let is_covered = |name: &&String| partitions.iter().any(|it| it.to_string() == **name);
-    if let Some(name) = lists().flatten().find(is_covered) {
-        return Err(Waiting::Damage(name.clone()));
+impl From<MirrorError> for Waiting {
+    fn from(error: MirrorError) -> Waiting {
+        Waiting::Incomplete(error.to_string())
     }
-    if lists().any(|names| names.len() >= Problem::PARTITIONS_MAX) {
-        return Err(Waiting::UnlistedDamage);
-    }
-    Ok(())
 }
 
 impl Coordinator {
     pub(super) async fn promote(&self, board: &Board) {
         let mut images = self.node.parts.images.clone();
-        let mut quiet: BTreeMap<String, Quiet> = BTreeMap::new();
+        let mut running: BTreeMap<String, Promotion> = BTreeMap::new();
         loop {
             let image = Arc::clone(&images.borrow_and_update());
             let promotions = &self.definition(&image).promotions;
-            quiet.retain(|topics, _| promotions.contains(topics));
+            running.retain(|topics, _| promotions.contains(topics));
             let mut notes = Vec::new();
             for topics in promotions {
-                let attempt = self.try_to_seal(topics, quiet.entry(topics.clone()).or_default());
-                if let Err(reason) = attempt.await {
+                let new = || Promotion::new(self.source.settings.quiet);
+                let promotion = running.entry(topics.clone()).or_insert_with(new);
+                if let Err(reason) = self.advance(topics, promotion).await {
                     notes.push(Note::remark(format!(
                         "the promotion of {} waits: {reason}",
                         shown(topics)
@@ -111,51 +60,134 @@ impl Coordinator {
         }
     }
 
-    async fn try_to_seal(&self, topics: &str, quiet: &mut Quiet) -> Result<(), Waiting> {
-        let image = self.node.image();
+    /// Performs the steps of a promotion until it waits, or its topics are sealed.
+    async fn advance(&self, topics: &str, promotion: &mut Promotion) -> Result<(), Waiting> {
         let pattern = pattern(topics).map_err(MirrorError::from)?;
-        let covered = self.followed(&image).filter(|(topic, origin)| {
+        let mut outcomes = Vec::new();
+        loop {
+            let image = self.node.image();
+            let Some(survey) = self.survey(&image, &pattern).await else {
+                return Ok(());
+            };
+            match promotion.handle_survey(&survey, self.node.parts.outside.clock.now())? {
+                Step::Copy(ends) => {
+                    outcomes = self.read_outcomes(&image, &ends).await?;
+                    promotion.handle_final_copy(&self.final_copy(&pattern, &ends).await?)?;
+                }
+                Step::Seal(ends) => return Ok(self.seal(&image, topics, ends, outcomes).await?),
+            }
+        }
+    }
+
+    /// Observes the partitions of a promotion. Returns `None` if all are sealed.
+    async fn survey(&self, image: &Image, pattern: &TopicPattern) -> Option<Survey> {
+        let covered = self.followed(image).filter(|(topic, origin)| {
             origin.mode == TopicMode::Promoting && pattern.matches(&topic.name)
         });
         let covered: Vec<_> = covered.collect();
-        let partitions: Vec<_> = covered
-            .iter()
-            .flat_map(|(topic, _)| copying(topic))
-            .collect();
-        if partitions.is_empty() {
-            return Ok(());
+        let keys = covered.iter().flat_map(|(topic, _)| copying(topic));
+        let keys = Some(keys.collect::<Vec<_>>()).filter(|keys| !keys.is_empty())?;
+        let view = self.view_of_followed(image).await;
+        // Without its metadata, each request to the source would wait for its own timeout.
+        let asked = if view.is_ok() { &keys[..] } else { &[] };
+        let source = &self.source.admin;
+        let (ends, end_error) = known_bounds(source, asked, Bound::End).await;
+        let (stable_ends, stable_error) = known_bounds(source, asked, Bound::StableEnd).await;
+        let (local_ends, local_error) = known_bounds(&self.node.admin, asked, Bound::End).await;
+        let reports = (self.node.reports)().await;
+        let mut partitions = BTreeMap::new();
+        for (topic, origin) in covered {
+            let is_in_source = view.as_ref().ok().map(|view| {
+                let found = view.topic(&topic.name, origin.source_id);
+                found.is_some_and(|found| found.leaders.len() == topic.partitions.len())
+            });
+            for key in copying(topic) {
+                let partition = topic.partition(key.partition)?;
+                let leader = (partition.leader, (topic.id, key.partition));
+                let facts = PartitionFacts {
+                    is_copying: partition.mirror.as_ref()?.state == PartitionState::Copying,
+                    is_in_source,
+                    source_end: ends.get(&key).copied(),
+                    source_stable_end: stable_ends.get(&key).copied(),
+                    local_end: local_ends.get(&key).copied(),
+                    is_intact: is_intact(&reports, &self.mirror, leader),
+                };
+                partitions.insert(key, facts);
+            }
         }
-        let is_stuck = |topic: &TopicImage| {
-            let mut states = topic
-                .partitions
-                .iter()
-                .filter_map(|it| Some(&it.mirror.as_ref()?.state));
-            states.any(|it| it.is_copy() && *it != PartitionState::Copying)
-        };
-        if let Some((topic, _)) = covered.iter().find(|(topic, _)| is_stuck(topic)) {
-            return Err(Waiting::Topics(topic.name.to_string()));
-        }
-        let ends = self.drained_ends(&partitions, quiet).await;
-        if matches!(ends, Err(Waiting::Failed(_))) {
-            self.check_topics(&image, &covered).await?;
-        }
-        let ends = ends?;
+        let failure = view
+            .err()
+            .or(end_error.or(stable_error).map(MirrorError::Source))
+            .or(local_error.map(MirrorError::Local));
+        Some(Survey {
+            partitions,
+            failure: failure.map(|error| error.to_string()),
+        })
+    }
+
+    /// Copies the topics, the offsets, the schemas, the ACLs and the quotas once more.
+    async fn final_copy(
+        &self,
+        pattern: &TopicPattern,
+        ends: &Offsets,
+    ) -> Result<FinalCopy, MirrorError> {
         let omitted = self.follow_topics().await?;
-        if let Some(topic) = omitted
-            .failed
-            .values()
-            .flatten()
-            .find(|it| pattern.matches(it))
-        {
-            return Err(Waiting::Topics(shown(topic).to_string()));
+        let failed_topics = omitted.failed_topics().filter(|name| pattern.matches(name));
+        let groups = self.copy_groups(true).await?.into_iter().map(|group| {
+            let positions = group.partitions.iter();
+            let lags = positions
+                .filter_map(|(key, position)| Some(*ends.get(key)? - position.source.offset));
+            GroupFacts {
+                id: group.id().to_owned(),
+                difference: group.difference(|key| ends.contains_key(key)),
+                has_members_in_source: has_members(&group.listing),
+                lag: lags.max().unwrap_or(0),
+            }
+        });
+        let notes = [self.follow_schemas().await?, self.follow_access().await?].concat();
+        Ok(FinalCopy {
+            failed_topics: failed_topics.map(str::to_owned).collect(),
+            groups: groups.collect(),
+            rejection: notes.into_iter().next().map(|note| note.text),
+        })
+    }
+
+    /// Returns the outcomes of the transactions whose records are all copied once the partitions
+    /// have these ends.
+    async fn read_outcomes(
+        &self,
+        image: &Image,
+        ends: &Offsets,
+    ) -> Result<Vec<TransactionOutcome>, MirrorError> {
+        if !is_seamless(image) || !self.source.settings.copies_transactions {
+            return Ok(Vec::new());
         }
-        let health = self.node.admin.cluster_health().await;
-        exclude_damage(&health.map_err(MirrorError::Local)?.problems, &partitions)?;
-        self.copy_for_promotion(&ends).await?;
-        self.check_topics(&image, &covered).await?;
-        let last = bounds(&self.source.admin, &partitions, Bound::End).await;
-        if let Some(names) = differing(&ends, &last.map_err(MirrorError::Source)?, |it| it == 0) {
-            return Err(Waiting::Producers(names));
+        let view = self.source.view(None).await?;
+        let beyond = self.beyond_promotion(image, &view).await;
+        let uncopied = view.partitions().filter(|key| {
+            !is_internal(&key.topic) && !ends.contains_key(key) && beyond.get(key) != Some(&0)
+        });
+        let uncopied: Vec<_> = uncopied.collect();
+        let promoted: Vec<_> = ends.keys().cloned().collect();
+        let outcomes = transactions::outcomes(&self.source.admin, &promoted, &uncopied).await;
+        outcomes.map_err(|error| {
+            MirrorError::Incomplete(format!(
+                "the outcomes of the source's transactions cannot be read: {}; {COPIES_TRANSACTIONS}=false skips them",
+                shown(error)
+            ))
+        })
+    }
+
+    async fn seal(
+        &self,
+        image: &Image,
+        topics: &str,
+        ends: Offsets,
+        outcomes: Vec<TransactionOutcome>,
+    ) -> Result<(), MirrorError> {
+        if !outcomes.is_empty() {
+            let change = MirrorChange::KeepOutcomes(outcomes);
+            self.node.change(&self.mirror, change).await?;
         }
         let ends = ends
             .into_iter()
@@ -173,108 +205,48 @@ impl Coordinator {
         Ok(())
     }
 
-    /// Requires that the source still has these topics, and no further partitions.
-    async fn check_topics(
-        &self,
-        image: &Image,
-        topics: &[(&Arc<TopicImage>, &MirrorTopic)],
-    ) -> Result<(), Waiting> {
-        let view = self.view_of_followed(image).await?;
-        let changed = topics.iter().find(|(topic, origin)| {
-            let found = view.topic(&topic.name, origin.source_id);
-            found.is_none_or(|it| it.leaders.len() != topic.partitions.len())
-        });
-        changed.map_or(Ok(()), |(topic, _)| {
-            Err(Waiting::Topics(topic.name.to_string()))
-        })
-    }
-
-    /// Returns the source's end offsets once they are final and committed here.
-    async fn drained_ends(
-        &self,
-        partitions: &[TopicPartition],
-        quiet: &mut Quiet,
-    ) -> Result<Offsets, Waiting> {
-        let in_source = async |bound| {
-            bounds(&self.source.admin, partitions, bound)
-                .await
-                .map_err(MirrorError::Source)
-        };
-        let ends = in_source(Bound::End).await?;
-        let (earlier, since) = quiet.get_or_insert_with(|| (ends.clone(), Instant::now()));
-        let has_been_quiet = since.elapsed() >= self.source.settings.quiet;
-        if let Some(names) = differing(&ends, earlier, |it| it == 0) {
-            *quiet = Some((ends, Instant::now()));
-            return Err(Waiting::Producers(names));
-        }
-        if let Some(names) = differing(&ends, &in_source(Bound::StableEnd).await?, |it| it >= 0) {
-            return Err(Waiting::Transactions(names));
-        }
-        if !has_been_quiet {
-            return Err(Waiting::Quiet);
-        }
-        let local = bounds(&self.node.admin, partitions, Bound::End).await;
-        match differing(&ends, &local.map_err(MirrorError::Local)?, |it| it >= 0) {
-            Some(names) => Err(Waiting::Records(names)),
-            None => Ok(ends),
-        }
-    }
-
-    /// Copies the offsets, the schemas, the ACLs and the quotas once more.
-    async fn copy_for_promotion(&self, ends: &Offsets) -> Result<(), Waiting> {
-        for group in self.copy_groups(true).await? {
-            let name = || shown(group.id()).to_string();
-            if let Some(reason) = group.difference(|key| ends.contains_key(key)) {
-                return Err(Waiting::Offsets(name(), reason));
-            }
-            let positions = group.partitions.iter();
-            let mut lags =
-                positions.filter_map(|(key, it)| Some(*ends.get(key)? - it.source.offset));
-            // The last offset can be that of a marker, which a consumer need not commit.
-            if has_members(&group.listing) && lags.any(|lag| lag > 1) {
-                return Err(Waiting::Consumers(name()));
-            }
-        }
-        let notes = [self.follow_schemas().await?, self.follow_access().await?].concat();
-        match notes.into_iter().next() {
-            Some(note) => Err(MirrorError::Incomplete(note.text).into()),
-            None => Ok(()),
-        }
-    }
-
     /// Reports records that the source has beyond a promotion. It may be unreachable by now.
     pub(super) async fn watch_promoted(&self) -> Notes {
         let image = self.node.image();
-        let promoted = self.promoted(&image);
-        let mut names: Vec<_> = promoted.keys().map(|it| it.topic.to_string()).collect();
-        names.dedup();
+        let promoted = self.promoted(&image).into_keys();
+        let names: BTreeSet<_> = promoted.map(|key| key.topic.to_string()).collect_tree();
         if names.is_empty() {
             return Ok(Vec::new());
         }
-        let Ok(view) = self.source.view(Some(names)).await else {
+        let Ok(view) = self.source.view(Some(Vec::from_iter(names))).await else {
             return Ok(Vec::new());
         };
+        let mut ahead = self.beyond_promotion(&image, &view).await;
+        ahead.retain(|_, offsets| *offsets > 0);
+        let offsets = ahead
+            .values()
+            .fold(0, |sum: i64, offsets| sum.saturating_add(*offsets));
+        let text = format!(
+            "the source has {offsets} offsets beyond the promotion of {}; stop its producers, copy those records, and delete the mirror",
+            some_of(ahead.keys())
+        );
+        Ok(Vec::from_iter((offsets > 0).then(|| Note::problem(text))))
+    }
+
+    /// Returns how many offsets the source has beyond each promoted partition that responds.
+    async fn beyond_promotion(
+        &self,
+        image: &Image,
+        view: &SourceView,
+    ) -> BTreeMap<TopicPartition, i64> {
+        let promoted = self.promoted(image);
         let is_same = |key: &&TopicPartition| {
             let origin = image
                 .topic(&key.topic)
-                .and_then(|it| image.mirrors.topics.get(&it.id));
-            origin.is_some_and(|it| view.topic(&key.topic, it.source_id).is_some())
+                .and_then(|topic| image.mirrors.topics.get(&topic.id));
+            origin.is_some_and(|origin| view.topic(&key.topic, origin.source_id).is_some())
         };
         let partitions: Vec<_> = promoted.keys().filter(is_same).cloned().collect();
-        let (ends, _) =
-            crate::source::known_bounds(&self.source.admin, &partitions, Bound::End).await;
-        let ahead = ends
-            .iter()
-            .filter_map(|(key, end)| Some((key, *end - *promoted.get(key)?)));
-        let ahead: Vec<_> = ahead.filter(|(_, offsets)| *offsets > 0).collect();
-        let offsets = ahead
-            .iter()
-            .fold(0, |sum: i64, (_, offsets)| sum.saturating_add(*offsets));
-        let text = format!(
-            "the source has {offsets} offsets beyond the promotion of {}; stop its producers, copy those records, and delete the mirror",
-            some_of(ahead.iter().map(|(key, _)| key))
-        );
-        Ok(Vec::from_iter((offsets > 0).then(|| Note::problem(text))))
+        let (ends, _) = known_bounds(&self.source.admin, &partitions, Bound::End).await;
+        let beyond = promoted
+            .into_iter()
+            .filter_map(|(key, copied)| Some((key.clone(), *ends.get(&key)? - copied)));
+        beyond.collect_tree()
     }
 
     /// Returns the end of the copied records in each promoted partition.
@@ -290,24 +262,5 @@ impl Coordinator {
             }
         }
         ends
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_full_list_of_damaged_partitions_may_omit_a_promoted_one() {
-        let check = |count| {
-            let mut problem = Problem::new(Severity::Critical, Kind::LogDamaged, String::new(), "");
-            problem.partitions = (0..count).map(|it| format!("other-{it}")).collect();
-            exclude_damage(&[problem], &[TopicPartition::new("letters", 0)])
-        };
-        assert!(check(Problem::PARTITIONS_MAX - 1).is_ok());
-        assert!(matches!(
-            check(Problem::PARTITIONS_MAX),
-            Err(Waiting::UnlistedDamage)
-        ));
     }
 }

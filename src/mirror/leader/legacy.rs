@@ -36,7 +36,10 @@ pub(super) async fn confirm(
     fetched: &mut DecodedFetch,
     version: i16,
 ) -> Result<(), FollowError> {
-    if version >= TOPIC_IDS_FROM {
+    // Redpanda may accept the last fetched epoch without comparing it.
+    let compares_epochs =
+        version >= DIVERGING_EPOCHS_FROM && !session.shared.cluster_id.starts_with("redpanda.");
+    if version >= TOPIC_IDS_FROM && compares_epochs {
         return Ok(());
     }
     let is_open = |key: &PartitionKey| {
@@ -64,15 +67,11 @@ pub(super) async fn confirm(
     );
     let same_cluster = view.check_cluster(&session.shared.cluster_id);
     same_cluster.map_err(|error| FollowError::Source(error.to_string()))?;
-    let ends = if version < DIVERGING_EPOCHS_FROM {
-        Some(
-            session
-                .connector
-                .send(epoch_request(session, &keys))
-                .await?,
-        )
-    } else {
+    let ends = if compares_epochs {
         None
+    } else {
+        let request = epoch_request(session, &keys);
+        Some(session.connector.send(request).await?)
     };
     let mut partitions = session.partitions.borrow_mut();
     for (key, response, _) in &mut open {

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use actix::Addr;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 use super::fetcher::{Change, LIMITS, Shared, SourceFetcher, Target};
 use super::{LINGER, Leader, Led};
@@ -31,6 +32,8 @@ use milena_wire::model::{ErrorCode, TopicId};
 /// The time between two requests for the source's metadata: at least, and at most.
 const REFRESH_MIN: Duration = Duration::from_millis(250);
 const REFRESH_MAX: Duration = Duration::from_secs(30);
+/// How long a broker of the source may still describe the predecessor of a recreated topic.
+const METADATA_DELAY_MAX: Duration = Duration::from_secs(10);
 
 /// The address of a source's broker, the index of a data thread, and whether a batch can exceed the
 /// limit of a response. Such a batch stops all partitions of its fetcher.
@@ -43,7 +46,7 @@ struct RunningFetcher {
 
 /// Why a partition is not fetched.
 enum Obstacle {
-    /// The metadata of its topic has not been requested yet.
+    /// No metadata of its topic is recent enough yet.
     Unknown,
     Passing(String),
     Replaced,
@@ -55,6 +58,9 @@ struct Routes<'a> {
     shared: Arc<Shared>,
     fetchers: BTreeMap<FetcherId, RunningFetcher>,
     routes: BTreeMap<PartitionKey, (FetcherId, Target)>,
+    /// When each local topic began to need the source's metadata. Older metadata may describe an
+    /// earlier topic of its name.
+    needed_since: BTreeMap<TopicId, Instant>,
 }
 
 pub(super) async fn run(leader: &Leader, source: &Source) {
@@ -62,7 +68,8 @@ pub(super) async fn run(leader: &Leader, source: &Source) {
     let shared = Arc::clone(&routes.shared);
     let mut images = leader.node.parts.images.clone();
     let topics = RefCell::new(BTreeSet::new());
-    let view = RefCell::new(SourceView::default());
+    // The source's metadata, and when it was requested.
+    let view = RefCell::new((SourceView::default(), Instant::now()));
     let refreshed = Notify::new();
     let assign = async {
         loop {
@@ -82,13 +89,16 @@ pub(super) async fn run(leader: &Leader, source: &Source) {
             if names.is_empty() {
                 continue;
             }
+            let requested = Instant::now();
             let found = source.view(Some(names)).await;
             leader
                 .board
                 .set_source_error(found.as_ref().err().map(ToString::to_string));
             match found {
-                Ok(found) => drop(view.replace(found)),
-                Err(MirrorError::OtherCluster { .. }) => drop(view.take()),
+                Ok(found) => drop(view.replace((found, requested))),
+                Err(MirrorError::OtherCluster { .. }) => {
+                    view.borrow_mut().0 = SourceView::default()
+                }
                 Err(_) => shared.stale.notify_one(),
             }
             refreshed.notify_one();
@@ -127,11 +137,17 @@ impl<'a> Routes<'a> {
             shared: Arc::new(shared),
             fetchers: BTreeMap::new(),
             routes: BTreeMap::new(),
+            needed_since: BTreeMap::new(),
         }
     }
 
     /// Applies the local and the source's metadata. Returns the topics whose metadata it needs.
-    fn assign(&mut self, image: &Image, view: &SourceView) -> BTreeSet<Arc<str>> {
+    fn assign(
+        &mut self,
+        image: &Image,
+        (view, requested): &(SourceView, Instant),
+    ) -> BTreeSet<Arc<str>> {
+        let needed_before = std::mem::take(&mut self.needed_since);
         let is_copying = |it: &Led<'_>| {
             it.mirror.state == PartitionState::Copying && it.origin.mode != TopicMode::Paused
         };
@@ -144,11 +160,13 @@ impl<'a> Routes<'a> {
             topics.insert(Arc::clone(&led.topic.name));
             let resolve =
                 || TopicSettings::resolve(image, &parts.tables, parts.broker, &led.topic.name);
-            match self.route(
-                &led,
-                view,
-                settings.entry(led.key.0).or_insert_with(resolve),
-            ) {
+            let settings = settings.entry(led.key.0).or_insert_with(resolve);
+            let since = needed_before.get(&led.key.0).copied();
+            let since = since.unwrap_or_else(Instant::now);
+            self.needed_since.insert(led.key.0, since);
+            let age = requested.checked_duration_since(since);
+            let route = age.ok_or(Obstacle::Unknown);
+            match route.and_then(|age| self.route(&led, (view, age), settings)) {
                 Ok(route) => drop(routes.insert(led.key, route)),
                 Err(obstacle) => obstacles.push((led.key, led.epoch, obstacle)),
             }
@@ -175,16 +193,18 @@ impl<'a> Routes<'a> {
             .then(|| Duration::from_millis(ms))
     }
 
+    /// `age` is how long the topic had been needed when the view was requested.
     fn route(
         &self,
         led: &Led<'_>,
-        view: &SourceView,
+        (view, age): (&SourceView, Duration),
         settings: &TopicSettings,
     ) -> Result<(FetcherId, Target), Obstacle> {
         let expected = led.origin.source_id;
         let topic = view.topics.get(&*led.topic.name).ok_or(Obstacle::Unknown)?;
         match topic.error {
             ErrorCode::None if topic.may_be(expected) => {}
+            ErrorCode::None if age < METADATA_DELAY_MAX => return Err(Obstacle::Unknown),
             ErrorCode::None => return Err(Obstacle::Replaced),
             // Without ids, a later topic of this name could not be told from the mirrored one.
             ErrorCode::UnknownTopicOrPartition

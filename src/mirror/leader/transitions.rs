@@ -3,24 +3,25 @@
 //! Invariant: a step can be repeated, by this leader or by the next, until its report is committed.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::future::try_join_all;
 
 use super::{LINGER, Leader};
 use crate::node::{Task, changed, some_of};
-use milena_actors::log::requests::{DescribedProducer, WriteError};
+use milena_actors::log::requests::WriteError;
 use milena_actors::partition::messages::{GetView, ListProducers, View};
-use milena_actors::partition::mirror::{AppendSeal, ListFollowersBehind};
+use milena_actors::partition::mirror::{AppendSeal, CheckSeal, ListFollowersBehind};
 use milena_metadata::controller::PartitionReport;
+use milena_metadata::mirrors::is_seamless;
 use milena_replication::PartitionKey;
 use milena_wire::CollectTree as _;
 use milena_wire::model::mirror::{PartitionState, Promotion, Realignment, TopicMode};
-use milena_wire::model::{BrokerId, LeaderEpoch, Offset, Timestamp, TopicPartition};
-use milena_wire::record::{EndTransactionMarker, ProducerReset, Scratch, ValidBatch};
+use milena_wire::model::{BrokerId, LeaderEpoch, Offset, TopicPartition};
+use milena_wire::record::{BuildError, EndTransactionMarker, ProducerReset, Scratch, ValidBatch};
 
 const RETRY_MIN: Duration = Duration::from_millis(20);
 const RETRY_MAX: Duration = Duration::from_secs(2);
@@ -34,6 +35,8 @@ enum Waiting {
     NotReady,
     #[error("it waits until the brokers {} have truncated their replicas too", some_of(.0))]
     Followers(Vec<BrokerId>),
+    #[error("it waits until enough in-sync replicas have flushed the copy")]
+    Flush,
     #[error("the end of the copy cannot be written: {0}")]
     Write(#[from] WriteError),
 }
@@ -132,8 +135,7 @@ impl Transition {
         Ok(PartitionState::Copying)
     }
 
-    /// Aborts the open transactions, and resets the producers. `first_epoch` is the first of this
-    /// cluster's own records.
+    /// Ends the copy, and describes its end. `first_epoch` is above the epochs of the source.
     async fn seal(
         &self,
         leader: &Leader,
@@ -155,29 +157,8 @@ impl Transition {
         if source_end.is_some_and(|source_end| end < source_end) {
             return Ok(PartitionState::Copying);
         }
-        let producers = router.call(self.key, |slot| ListProducers { slot }).await;
-        let producers = producers.and_then(Result::ok).ok_or(Waiting::NotReady)?;
+        self.end_producers(leader).await?;
         let clock = leader.node.parts.outside.clock;
-        let kept = leader.node.image().mirrors.skipped_producer_ids.clone();
-        let batches = sealing_batches(&producers, kept, clock.wall()).ok_or(Waiting::NotReady)?;
-        let append = async |batch| {
-            let append = |slot| AppendSeal {
-                batch,
-                epoch: self.epoch,
-                deadline: clock.now() + COMMIT_TIMEOUT,
-                slot,
-            };
-            Ok::<_, Waiting>(
-                router
-                    .call(self.key, append)
-                    .await
-                    .ok_or(Waiting::NotReady)??,
-            )
-        };
-        let (markers, reset) = batches;
-        try_join_all(markers.into_iter().map(append)).await?;
-        // The reset would keep the producer of a transaction that is still open.
-        append(reset).await?;
         let mut aborted = aborted_since(view, end).await.ok_or(Waiting::NotReady)?;
         for (producer, first) in &aborted {
             log::warn!(
@@ -197,35 +178,52 @@ impl Transition {
             aborted,
         }))
     }
-}
 
-/// Returns an abort marker for each open transaction, and the reset of the producers.
-fn sealing_batches(
-    producers: &[DescribedProducer],
-    kept: Range<i64>,
-    now: Timestamp,
-) -> Option<(Vec<ValidBatch>, ValidBatch)> {
-    let valid = |batch| ValidBatch::from_builder(batch, &mut Scratch::new()).ok();
-    let mut open: Vec<_> = producers
-        .iter()
-        .filter(|it| it.transaction_start.is_some())
-        .collect();
-    open.sort_unstable_by_key(|it| it.transaction_start);
-    let markers = open.into_iter().map(|producer| {
-        let marker = EndTransactionMarker {
-            committed: false,
-            coordinator_epoch: producer.coordinator_epoch.max(0),
+    /// Aborts the open transactions, and requires that the in-sync replicas have flushed the log. Below
+    /// the level at which the metadata marks the end of the copy, a record marks it.
+    async fn end_producers(&self, leader: &Leader) -> Result<(), Waiting> {
+        let router = &leader.node.parts.router;
+        let clock = leader.node.parts.outside.clock;
+        let append = async |batch: Result<Bytes, BuildError>| {
+            let batch = batch
+                .ok()
+                .and_then(|batch| ValidBatch::from_builder(batch, &mut Scratch::new()).ok());
+            let batch = batch.ok_or(Waiting::NotReady)?;
+            let append = |slot| AppendSeal {
+                batch,
+                epoch: self.epoch,
+                deadline: clock.now() + COMMIT_TIMEOUT,
+                slot,
+            };
+            let appended = router.call(self.key, append).await;
+            Ok::<_, Waiting>(appended.ok_or(Waiting::NotReady)??)
         };
-        valid(
-            marker
-                .batch(producer.producer_id, producer.producer_epoch, now)
-                .ok()?,
-        )
-    });
-    Some((
-        markers.collect::<Option<_>>()?,
-        valid(ProducerReset { kept }.batch(now).ok()?)?,
-    ))
+        let producers = router.call(self.key, |slot| ListProducers { slot }).await;
+        let mut open = producers.and_then(Result::ok).ok_or(Waiting::NotReady)?;
+        open.retain(|producer| producer.transaction_start.is_some());
+        open.sort_unstable_by_key(|producer| producer.transaction_start);
+        let markers = open.iter().map(|producer| {
+            let marker = EndTransactionMarker {
+                committed: false,
+                coordinator_epoch: producer.coordinator_epoch.max(0),
+            };
+            marker.batch(producer.producer_id, producer.producer_epoch, clock.wall())
+        });
+        try_join_all(markers.map(append)).await?;
+        let image = leader.node.image();
+        if !is_seamless(&image) {
+            // It follows the markers, because it keeps the producer of an open transaction.
+            let kept = image.mirrors.skipped_producer_ids.clone();
+            append(ProducerReset { kept }.batch(clock.wall())).await?;
+            return Ok(());
+        }
+        let epoch = self.epoch;
+        let is_flushed = router
+            .call(self.key, |slot| CheckSeal { epoch, slot })
+            .await;
+        let is_flushed = is_flushed.ok_or(Waiting::NotReady)?;
+        is_flushed.then_some(()).ok_or(Waiting::Flush)
+    }
 }
 
 /// Returns the producer and the first offset of each transaction that was aborted at or after `end`,

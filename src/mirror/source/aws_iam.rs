@@ -7,9 +7,10 @@ use std::sync::Arc;
 
 use super::Outside;
 use crate::MirrorError;
+use crate::node::some_of;
 use milena_net::tls::{TlsNetwork, TlsSettings};
 use milena_net::{Network, SaslNetwork, TokenSource};
-use milena_security::sasl::{AwsKeys, ClientLogin, Mechanism};
+use milena_security::sasl::{AwsKeys, ClientLogin, Jaas, Mechanism};
 use milena_tier::AwsIdentity;
 use milena_wire::model::mirror::Properties;
 
@@ -19,6 +20,19 @@ pub(super) fn is_requested(properties: &Properties) -> bool {
     let handler = properties.get("sasl.login.callback.handler.class");
     properties.get("sasl.mechanism") == Some("AWS_MSK_IAM")
         || handler.is_some_and(|class| class.ends_with(".IAMOAuthBearerLoginCallbackHandler"))
+}
+
+/// Names the options of AWS's login module that select an identity, which a mirror does not support.
+pub(super) fn ignored_options(properties: &Properties) -> Option<String> {
+    let jaas = Jaas::parse(properties.get("sasl.jaas.config")?).ok()?;
+    let names = jaas.options.keys();
+    let names =
+        some_of(names.filter(|name| name.starts_with("awsRole") || *name == "awsProfileName"));
+    (is_requested(properties) && !names.is_empty()).then(|| {
+        format!(
+            "sasl.jaas.config has {names}, but a mirror assumes no role and reads no profile; it logs in with aws.access.key.id or {CREDENTIALS}"
+        )
+    })
 }
 
 /// Returns the network whose connections are encrypted and logged in.
@@ -61,9 +75,11 @@ fn tokens(outside: &Outside, properties: &Properties) -> Result<TokenSource, Mir
     }
     let source = properties.get(CREDENTIALS).unwrap_or_default();
     if !outside.aws_credentials.iter().any(|it| it == source) {
+        let ignored = ignored_options(properties).map(|warning| format!("; {warning}"));
         return Err(MirrorError::Invalid(format!(
-            "IAM needs aws.access.key.id and aws.secret.access.key, or {CREDENTIALS} with a source ({}) that the brokers list in milena.mirror.aws.credentials",
-            AwsIdentity::SOURCES.join(", ")
+            "IAM needs aws.access.key.id and aws.secret.access.key, or {CREDENTIALS} with a source ({}) that the brokers list in milena.mirror.aws.credentials{}",
+            AwsIdentity::SOURCES.join(", "),
+            ignored.unwrap_or_default()
         )));
     }
     let variables = |name: &str| std::env::var(name).ok();

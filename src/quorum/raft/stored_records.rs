@@ -15,7 +15,7 @@
 use serde::{Deserialize, Serialize};
 
 use milena_metadata::MetadataRecord;
-use milena_metadata::mirrors::{Mirror, MirrorPartition, MirrorTopic};
+use milena_metadata::mirrors::{Mirror, MirrorPartition, MirrorTopic, TransactionOutcome};
 use milena_metadata::records::{
     BrokerMode, ConfigResource, EndpointRecord, FencingReason, PlannedMove,
 };
@@ -59,6 +59,9 @@ const LEVELS: &[(u16, u16, i16)] = &[
     (29, 0, 6),
     (30, 0, 6),
     (31, 0, 6),
+    (32, 0, 7),
+    (33, 0, 7),
+    (34, 0, 7),
 ];
 
 fn level_in(levels: &[(u16, u16, i16)], kind: u16, version: u16) -> Option<i16> {
@@ -220,6 +223,9 @@ kinds! {
         29 MirrorTopic { topic_id: TopicId, topic: Option<MirrorTopic> }
         30 MirrorPartition { topic_id: TopicId, partition: i32, mirror: Option<Box<MirrorPartition>> }
         31 SkippedProducerIds { start: i64, end: i64 }
+        32 FirstCopy { topic_id: TopicId, partition: i32, restarts: Option<u8> }
+        33 FirstOwnEpoch { topic_id: TopicId, partition: i32, epoch: i32 }
+        34 TransactionOutcomes { outcomes: Vec<TransactionOutcome> }
     }
 }
 

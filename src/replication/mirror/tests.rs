@@ -24,7 +24,7 @@ fn only_the_batches_before_an_unusable_one_are_copied() {
     for (unusable, error) in [
         (old_format, UnusableBatch::OldFormat(Offset(6))),
         (batch(6, -1), UnusableBatch::NoEpoch(Offset(6))),
-        (batch(10, 0), UnusableBatch::Invalid(Offset(6))),
+        (batch(10, 0), UnusableBatch::Early(Offset(6))),
     ] {
         let records = [batch(5, 0), unusable.clone()].concat();
         let usable = usable_batches(&records, Offset(5), Offset(10)).unwrap();
@@ -64,4 +64,15 @@ fn only_an_empty_log_skips_deleted_records_without_consent() {
         source.decide(position(4, 21), true),
         diverged(Offset(20), Offset(21))
     );
+}
+
+#[test]
+fn a_batch_may_end_above_the_high_watermark_of_its_response() {
+    let mut builder = BatchBuilder::new().leader_epoch(LeaderEpoch(0));
+    for _ in 0..3 {
+        builder.append(Timestamp(0), None, Some(b"value"), &[]);
+    }
+    let records = builder.build().unwrap();
+    let usable = usable_batches(&records, Offset(0), Offset(2)).unwrap();
+    assert_eq!(usable.bytes, records.len());
 }

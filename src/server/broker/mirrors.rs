@@ -17,8 +17,7 @@ use milena_actors::control_plane::MetadataChanged;
 use milena_api::authorization::mirror_principal;
 use milena_config::ServerConfig;
 use milena_metadata::{EffectiveConfig, Image};
-use milena_mirror::service::{self, CollectReports};
-use milena_mirror::{Call, MirrorLink, Outside, Parts};
+use milena_mirror::{Call, CollectReports, MirrorLink, Outside, Parts, service};
 use milena_settings::key;
 
 pub(super) struct Mirrors {

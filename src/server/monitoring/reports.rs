@@ -215,7 +215,7 @@ impl Reporter {
             }
             Query::Mirrors => {
                 let read = move || {
-                    report.mirrors = view.mirrors.report();
+                    report.mirrors = mirror_requests::report(&view);
                     finish(report)
                 };
                 return self.run_aside(read).await;

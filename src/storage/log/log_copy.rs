@@ -225,6 +225,8 @@ impl Log {
         }
         // A snapshot omits completed transactions that are still above the high watermark.
         log.producers = self.producers.clone();
+        let boundary = self.shared.view().boundary.clone();
+        log.shared.view().boundary = boundary;
         log.assign_epoch(self.latest_epoch);
         // Invalidate flushes and compaction rounds that were started on the old log.
         log.generation = self.generation + 1;

@@ -13,6 +13,7 @@ use crate::segment::names::FileKind;
 use crate::transaction_index::mark::Mark;
 use crate::transaction_index::summary::{self, Summary};
 use crate::transaction_index::{AbortedTransaction, TransactionIndex};
+use milena_wire::model::mirror::CopyBoundary;
 use milena_wire::model::{LeaderEpoch, Offset, Timestamp};
 use milena_wire::record::{BatchHeader, ValidBatch};
 
@@ -76,6 +77,17 @@ impl Log {
     pub fn bound_producers(&mut self, memory: &Arc<ProducerMemory>) {
         self.producer_share = Some(ProducerShare::new(memory, self.topic_id));
         self.note_replaced_producers();
+    }
+
+    /// Sets where the batches that a mirror has copied end. Call this before the log gets a batch or
+    /// an epoch beyond them. A recovery needs the boundary in its options.
+    #[doc(hidden)]
+    pub fn set_copy_boundary(&mut self, boundary: Option<CopyBoundary>) {
+        let mut view = self.shared.view();
+        if view.boundary.as_deref() != boundary.as_ref() {
+            self.producers.expect(boundary.as_ref(), &view.epochs);
+            view.boundary = boundary.map(Box::new);
+        }
     }
 
     /// Counts a producer state that has replaced the previous one.

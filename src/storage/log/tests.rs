@@ -7,6 +7,7 @@ mod cache_trim;
 mod call_counts;
 mod clean_shutdown;
 mod compaction;
+mod copied;
 mod damage;
 mod disk_faults;
 mod indexes;

@@ -202,6 +202,7 @@ impl LogReader {
             skipped.push(previous);
             from = previous.base_offset;
         };
+        self.shared.view().expect_boundary(&mut states);
         for segment in skipped.iter().rev() {
             let file = self.shared.handle(segment.base_offset, FileKind::Log)?;
             let mut scan = HeaderScan::new(Arc::clone(&file), 0, segment.size);
@@ -273,6 +274,7 @@ impl Log {
             .map_err(|error| StorageError::corrupt(self.directory(), error.to_string()))?;
         producers.forget_open_transactions();
         let deleted = self.restart_at(offset)?;
+        self.shared.view().expect_boundary(&mut producers);
         self.producers = producers;
         self.note_replaced_producers();
         let written = write_snapshot(&*self.shared.disk, self.directory(), &self.producers, true);

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use crate::StorageError;
 use crate::disk::{DiskFile, copy_tail};
 use crate::index_file::IndexEntry;
+use crate::leader_epochs::LeaderEpochs;
 use crate::offset_index::{self, OffsetEntry};
 use crate::producer_state::delete_snapshots;
 use crate::recovery::{self, RecoveryContext, RecoveryInput};
@@ -157,6 +158,9 @@ impl Log {
         self.recovery_point = offset;
         self.dirty_from = Offset::ZERO;
         self.producers.restart_at(offset);
+        let boundary = self.shared.view().boundary.clone();
+        self.producers
+            .expect(boundary.as_deref(), &LeaderEpochs::default());
         self.note_replaced_producers();
         self.latest_epoch = LeaderEpoch::NONE;
         self.epochs_changed = true;
@@ -291,6 +295,8 @@ impl Log {
         let memory = share.map(|share| Arc::clone(share.memory()));
         let mut context = RecoveryContext::of(&self.shared.disk, &self.shared.directory, &config);
         context.options.producer_memory = memory.as_ref();
+        let boundary = self.shared.view().boundary.clone();
+        context.options.boundary = boundary.as_deref();
         let input = RecoveryInput {
             recovery_point: self.recovery_point,
             log_start_offset: self.log_start_offset().min(offset),

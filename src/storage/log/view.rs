@@ -9,11 +9,13 @@ use std::collections::VecDeque;
 use super::recency::{CacheWindow, FreshRecords};
 use crate::leader_epochs::LeaderEpochs;
 use crate::offset_index::OffsetEntry;
+use crate::producer_state::ProducerStates;
 use crate::scrub::walk::Extent;
 use crate::segment::list::SegmentList;
 use crate::time_index::TimeEntry;
 use crate::transaction_index::summary::Summaries;
 use milena_wire::model::Offset;
+use milena_wire::model::mirror::CopyBoundary;
 
 use super::damaged_ranges::Damages;
 
@@ -34,6 +36,8 @@ pub(super) struct View {
     pub(super) replacements: u64,
     pub(super) tail: Tail,
     pub(super) epochs: LeaderEpochs,
+    /// Set if the log has batches that a mirror has copied.
+    pub(super) boundary: Option<Box<CopyBoundary>>,
     /// The damaged ranges, which are never served.
     pub(super) damages: Damages,
     /// Incremented by truncations and compaction swaps, which invalidate running inspections.
@@ -121,6 +125,11 @@ impl Tail {
 }
 
 impl View {
+    /// Tells a producer state that was loaded from a snapshot where the copied batches end.
+    pub(super) fn expect_boundary(&self, producers: &mut ProducerStates) {
+        producers.expect(self.boundary.as_deref(), &self.epochs);
+    }
+
     /// Returns the summaries of the current segments' transaction indexes.
     pub(super) fn abort_summaries(&mut self) -> &mut Summaries {
         let first = self

@@ -42,6 +42,7 @@ pub(crate) fn note(
     header: &BatchHeader,
     bytes: &[u8],
 ) -> Option<CompletedTransaction> {
+    states.enter_epoch(header.partition_leader_epoch);
     let completed = if header.is_control() {
         if !header.has_producer_id()
             && let Some(reset) = reset_of(header, bytes)

@@ -8,6 +8,7 @@ use crate::disk::Disk;
 use crate::producer_state::ProducerMemory;
 use crate::segment::names::{FileKind, FileName};
 use milena_wire::model::Offset;
+use milena_wire::model::mirror::CopyBoundary;
 
 use super::closed_log::ClosedLog;
 
@@ -32,6 +33,8 @@ pub struct RecoveryOptions<'a> {
     /// Whether the machine has kept every write, so that only damage explains a wrong batch.
     pub is_complete: bool,
     pub damaged_tail: DamagedTail,
+    /// Set if the log has batches that a mirror has copied.
+    pub boundary: Option<&'a CopyBoundary>,
 }
 
 impl Default for RecoveryOptions<'_> {
@@ -42,6 +45,7 @@ impl Default for RecoveryOptions<'_> {
             producer_memory: None,
             is_complete: false,
             damaged_tail: DamagedTail::Salvage,
+            boundary: None,
         }
     }
 }

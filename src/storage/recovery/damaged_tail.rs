@@ -9,7 +9,7 @@ use crate::StorageError;
 use crate::disk::DiskFile;
 use crate::leader_epochs::LeaderEpochs;
 use crate::segment::scan::{Located, Torn};
-use milena_wire::model::Offset;
+use milena_wire::model::{LeaderEpoch, Offset};
 use milena_wire::record::{BatchHeader, HEADER_SIZE, verify_crc};
 
 use super::context::{DamagedTail, RecoveryContext};
@@ -28,6 +28,8 @@ pub(super) struct Plausibility {
     pub(super) known_end: Offset,
     /// Whether a power loss is excluded. One can take the newest epochs from the checkpoint.
     pub(super) is_complete: bool,
+    /// The batches of lower epochs were copied from a source that may omit offsets, as Redpanda does.
+    pub(super) first_own_epoch: Option<LeaderEpoch>,
 }
 
 impl Plausibility {
@@ -39,13 +41,14 @@ impl Plausibility {
             self.file.read_exact_at(&mut bytes, batch.end()).ok()?;
             BatchHeader::parse(&bytes).ok()
         };
+        let epoch = header.partition_leader_epoch;
+        let is_copied = Some(epoch) < self.first_own_epoch;
         let has_jumped = header.base_offset > expected
             && match successor() {
                 // In a complete log, the overlap becomes a damaged range.
                 Some(next) => !self.is_complete && next.base_offset < header.next_offset(),
-                None => header.next_offset() > self.known_end,
+                None => !is_copied && header.next_offset() > self.known_end,
             };
-        let epoch = header.partition_leader_epoch;
         if !self.is_complete
             && self.epochs.latest().is_some_and(|it| it.epoch < epoch)
             && successor().is_some_and(|next| next.partition_leader_epoch >= epoch)

@@ -4,6 +4,7 @@
 
 use crate::StorageError;
 use crate::disk::OpenMode;
+use crate::leader_epochs::LeaderEpochs;
 use crate::producer_state::batches::{marker_of, read_marker, replay_batch};
 use crate::producer_state::{ProducerShare, ProducerStates, load_newest_of, snapshot_path};
 use crate::segment::SegmentInfo;
@@ -23,6 +24,7 @@ pub(super) struct Range<'a> {
     /// The highest snapshot offset that can be trusted.
     pub(super) snapshot_max: Offset,
     pub(super) segments: &'a mut [SegmentInfo],
+    pub(super) epochs: &'a LeaderEpochs,
     /// The offsets of the snapshots in the directory, ascending.
     pub(super) snapshots: Vec<Offset>,
     /// The names of the transaction indexes that were rewritten but not flushed.
@@ -58,6 +60,7 @@ pub(super) fn load_producers(
     let expiration_ms = context.config.producer_id_expiration_ms;
     let trusted = start..=end.min(range.snapshot_max);
     let mut states = load_newest_of(disk, context.directory, &kept, trusted, expiration_ms, now)?;
+    states.expect(context.options.boundary, range.epochs);
     let memory = context.options.producer_memory;
     let mut share = memory.map(|memory| ProducerShare::new(memory, None));
     let mut limit = |states: &mut ProducerStates, is_end| {

@@ -273,11 +273,13 @@ impl Loader<'_> {
             None => IndexBuilder::new(config, base_offset, existing),
         };
         let begin = scan.position();
+        let boundary = self.context.options.boundary;
         let mut plausibility = self.has_other_copy().then(|| Plausibility {
             epochs: self.epochs.clone(),
             file: log.clone(),
             is_complete: self.context.options.is_complete,
             known_end: next.unwrap_or(self.input.recovery_point),
+            first_own_epoch: boundary.map(|boundary| boundary.first_own_epoch),
         });
         let (size, mut torn) = self.read_batches(scan, found.length, &mut |located| {
             if let Some(rules) = &mut plausibility

@@ -3,13 +3,16 @@
 //! Clients exchange these types with a broker as JSON. The types in this file are also part of
 //! metadata records and controller messages, so changing one requires a new version of both.
 
+mod inventory;
 mod status;
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::inventory::{Fate, Inventory, InventoryEntry};
 pub use self::status::{
     Check, Finding, MirrorResponse, MirrorStatus, PartitionStatus, Progress, TopicStatus, Totals,
 };
@@ -19,6 +22,9 @@ use super::{LeaderEpoch, Offset, Timestamp};
 pub const VERSIONS: (i16, i16) = (0, 0);
 /// The level of `milena.metadata.version` that mirrors require.
 pub const LEVEL: i16 = 6;
+/// The level from which a promotion appends no record and keeps the outcomes of transactions, and a
+/// first copy follows the source's retention.
+pub const SEAMLESS_LEVEL: i16 = 7;
 /// The setting with which a mirror also copies schemas.
 pub const REGISTRY_URL: &str = "schema.registry.url";
 
@@ -66,6 +72,11 @@ pub enum Operation {
         topics: String,
         exclude: Option<String>,
     },
+    /// Lists what the source has now, and what becomes of it. It omits the topics that do not match.
+    TakeInventory {
+        mirror: String,
+        topics: String,
+    },
     Create {
         mirror: String,
         properties: Properties,
@@ -94,7 +105,15 @@ pub enum Operation {
 
 impl Operation {
     pub fn is_read_only(&self) -> bool {
-        matches!(self, Operation::Describe { .. } | Operation::Check { .. })
+        self.is_status() || matches!(self, Operation::Check { .. })
+    }
+
+    /// Whether it only describes existing mirrors.
+    pub fn is_status(&self) -> bool {
+        matches!(
+            self,
+            Operation::Describe { .. } | Operation::TakeInventory { .. }
+        )
     }
 
     /// Returns the operation without its credentials.
@@ -153,9 +172,9 @@ pub enum PartitionState {
     Failed(Failure),
     /// The replicas move the end of their logs, so that copying can continue.
     Realigning(Realignment),
-    /// The leader appends the records that separate the copied ones from local writes.
+    /// The leader aborts the open transactions, and the replicas flush the copy.
     Sealing {
-        /// The first leader epoch of this cluster's own records.
+        /// The first leader epoch that is above those of the source.
         epoch: LeaderEpoch,
         /// In a planned promotion, the source's end offset.
         source_end: Option<Offset>,
@@ -229,4 +248,17 @@ pub struct Promotion {
 
 impl Promotion {
     pub const ABORTED_MAX: usize = 20;
+}
+
+/// Separates the copied batches of a log from those that this cluster's clients have written.
+///
+/// Both clusters may have issued the same producer ids, so the log forgets the source's producers at
+/// its first own batch. The copied batches may have gaps between their offsets.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CopyBoundary {
+    /// The lowest leader epoch of an own batch.
+    pub first_own_epoch: LeaderEpoch,
+    /// The producer ids that this cluster never issues. Their state stays, so that retries are
+    /// recognized.
+    pub kept_producers: Range<i64>,
 }

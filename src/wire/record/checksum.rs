@@ -5,6 +5,12 @@
 
 use super::batch_header::{BatchHeader, CRC_COVERS_FROM};
 
+/// Returns the CRC-32C of some bytes.
+#[doc(hidden)]
+pub fn crc32c(bytes: &[u8]) -> u32 {
+    crc_fast::crc32_iscsi(bytes)
+}
+
 /// A running CRC-32C over the bytes of one batch.
 pub struct BatchChecksum {
     digest: crc_fast::Digest,

@@ -148,8 +148,9 @@ impl EndTransactionMarker {
     }
 }
 
-/// Ends the records that a mirror has copied from another cluster. That cluster has issued producer
-/// ids which this one issues too, so a log forgets its producers here.
+/// Ends the records that a mirror has copied from another cluster, below
+/// [`SEAMLESS_LEVEL`](crate::model::mirror::SEAMLESS_LEVEL). That cluster has issued producer ids
+/// which this one issues too, so a log forgets its producers here.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[doc(hidden)]
 pub struct ProducerReset {

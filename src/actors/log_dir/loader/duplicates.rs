@@ -108,6 +108,7 @@ impl LogLoader {
             dirs: Arc::clone(&self.dirs),
             name: self.name.clone(),
             config: Arc::clone(&self.config),
+            boundary: self.boundary.clone(),
             ..*self
         };
         // Recover as after a crash, regardless of the clean-shutdown file, to compare the actual

@@ -51,9 +51,11 @@ impl Handler<MetadataChanged> for PartitionHost {
         let image = &changed.image;
         let delta = &changed.delta;
         self.image = Arc::clone(image);
-        if self.opener.latest_image.load().version < image.version {
-            self.opener.latest_image.store(Arc::clone(image));
-        }
+        // Another host may store a later image at the same time.
+        self.opener.latest_image.rcu(|latest| {
+            let is_newer = latest.version < image.version;
+            Arc::clone(if is_newer { image } else { latest })
+        });
         self.remove_unassigned(&changed, ctx);
         let new = self.update_partitions(self.changed(delta, image), image);
         self.open(new, image, std::slice::from_ref(&changed.unfinished), ctx);

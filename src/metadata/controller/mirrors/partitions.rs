@@ -7,13 +7,19 @@ use serde::{Deserialize, Serialize};
 
 use crate::controller::Planner;
 use crate::controller::partitions::SKIPPED_EPOCH_MAX;
-use crate::mirrors::MirrorPartition;
+use crate::mirrors::{MirrorPartition, is_seamless};
 use crate::recovery::epoch_beyond;
-use crate::{MetadataRecord, PartitionImage, Refusal, TopicImage};
+use crate::topic_policy::is_protected;
+use crate::{MetadataRecord, PartitionImage, Refusal, TopicImage, deletion_hold};
 use milena_wire::model::mirror::{Failure, PartitionState, Realignment, TopicMode};
 use milena_wire::model::{BrokerId, LeaderEpoch, Offset, RemoteLog, Timestamp, TopicId};
 
 type Key = (TopicId, i32);
+
+/// How often a first copy starts again by itself because it may have missed tombstones.
+const FIRST_COPY_RESTARTS_MAX: u8 = 3;
+/// The realignment that copies a partition again.
+const RESTART: Realignment = Realignment::TruncateTo(Offset::ZERO);
 
 /// The state that a leader has found or reached.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -53,6 +59,22 @@ fn may_report(from: &PartitionState, to: &PartitionState) -> bool {
     )
 }
 
+/// Returns how a failed partition can continue, or why it cannot.
+fn remedy(failure: Failure, partition: &PartitionImage) -> Result<Realignment, &'static str> {
+    let realignment = match failure {
+        Failure::RecordsDeleted { source_start, .. } => Realignment::SkipTo(source_start),
+        Failure::Diverged { offset, .. } => Realignment::TruncateTo(offset),
+        Failure::TombstonesMissed { .. } => RESTART,
+        Failure::TopicReplaced => return Err("the source's topic is another one"),
+    };
+    match (realignment, partition.remote()) {
+        (Realignment::TruncateTo(offset), Some(remote)) if offset < remote.resume_offset() => {
+            Err("the records to remove are in tiered storage")
+        }
+        _ => Ok(realignment),
+    }
+}
+
 impl Planner<'_, '_> {
     fn partition_at(&self, (topic, index): Key) -> Option<&PartitionImage> {
         self.image().topic_by_id(&topic)?.partition(index)
@@ -66,6 +88,23 @@ impl Planner<'_, '_> {
         });
     }
 
+    fn write_first_copy(&mut self, (topic_id, partition): Key, restarts: Option<u8>) {
+        self.write(MetadataRecord::FirstCopy {
+            topic_id,
+            partition,
+            restarts,
+        });
+    }
+
+    pub(super) fn end_first_copies(&mut self, keys: impl IntoIterator<Item = Key>) {
+        for key in keys {
+            let partition = self.partition_at(key);
+            if partition.is_some_and(|partition| partition.first_copy_restarts.is_some()) {
+                self.write_first_copy(key, None);
+            }
+        }
+    }
+
     /// Enters a state, and starts the leader epoch that it needs.
     fn enter(&mut self, key: Key, state: PartitionState, restarted: Option<Timestamp>) {
         let Some(partition) = self.partition_at(key).cloned() else {
@@ -75,7 +114,11 @@ impl Planner<'_, '_> {
             return;
         };
         let next_epoch = LeaderEpoch(partition.leader_epoch.0.saturating_add(1));
+        let begins_own_batches =
+            matches!(state, PartitionState::Promoted(_)) && is_seamless(self.image());
         let epoch = match (&before.state, &state) {
+            // The abort markers of the seal belong to the source's producers.
+            _ if begins_own_batches => Some(next_epoch),
             (_, PartitionState::Sealing { epoch, .. }) => Some(*epoch),
             (_, PartitionState::Realigning(_))
             | (PartitionState::Sealing { .. }, PartitionState::Copying) => Some(next_epoch),
@@ -98,6 +141,43 @@ impl Planner<'_, '_> {
         if let Some(epoch) = epoch {
             self.skip_to_epoch(key.0, key.1, epoch);
         }
+        if begins_own_batches {
+            self.end_first_copies([key]);
+            self.write(MetadataRecord::FirstOwnEpoch {
+                topic_id: key.0,
+                partition: key.1,
+                epoch: next_epoch.0,
+            });
+        }
+    }
+
+    fn realign(&mut self, key: Key, realignment: Realignment, now: Timestamp) {
+        let restarted = (realignment == RESTART).then_some(now);
+        self.enter(key, PartitionState::Realigning(realignment), restarted);
+    }
+
+    /// Continues a partition that retention or compaction has overtaken during its first copy. That
+    /// discards no record that the source still has. Returns `false` if the operator must decide.
+    fn continue_first_copy(&mut self, key: Key, failure: Failure, now: Timestamp) -> bool {
+        let image = self.image();
+        let Some((topic, partition)) = image.topic_by_id(&key.0).zip(self.partition_at(key)) else {
+            return false;
+        };
+        let is_held = deletion_hold::stored(image) == Some(true);
+        let restarts = match (failure, partition.first_copy_restarts) {
+            _ if is_held || is_protected(image, &topic.name) => return false,
+            (Failure::RecordsDeleted { .. }, Some(restarts)) => restarts,
+            (Failure::TombstonesMissed { .. }, Some(restarts @ ..FIRST_COPY_RESTARTS_MAX)) => {
+                restarts + 1
+            }
+            _ => return false,
+        };
+        let Ok(realignment) = remedy(failure, partition) else {
+            return false;
+        };
+        self.write_first_copy(key, Some(restarts));
+        self.realign(key, realignment, now);
+        true
     }
 
     /// Makes the new partitions of a topic copy, in a leader epoch above those of their batches.
@@ -114,6 +194,9 @@ impl Planner<'_, '_> {
                 started: now,
             };
             self.write_mirror_partition((id, index), Some(copying));
+            if is_seamless(self.image()) {
+                self.write_first_copy((id, index), Some(0));
+            }
         }
     }
 
@@ -153,34 +236,20 @@ impl Planner<'_, '_> {
 
     /// Realigns the failed partitions of a topic, either all or none.
     pub(super) fn recover(&mut self, topic: &TopicImage, now: Timestamp) -> Result<(), Refusal> {
-        let refuse = |reason: &str| {
-            Err(Refusal::InvalidRequest(format!(
+        let refuse = |reason| {
+            Refusal::InvalidRequest(format!(
                 "{} cannot be recovered, because {reason}. Keep the copy with --stop, or delete the topic here to mirror it again.",
                 topic.name
-            )))
+            ))
         };
         let mut planned = Vec::new();
         for ((key, state), partition) in states(topic).zip(&topic.partitions) {
-            let PartitionState::Failed(failure) = state else {
-                continue;
-            };
-            let realignment = match *failure {
-                Failure::RecordsDeleted { source_start, .. } => Realignment::SkipTo(source_start),
-                Failure::Diverged { offset, .. } => Realignment::TruncateTo(offset),
-                Failure::TombstonesMissed { .. } => Realignment::TruncateTo(Offset::ZERO),
-                Failure::TopicReplaced => return refuse("the source's topic is another one"),
-            };
-            if let (Realignment::TruncateTo(offset), Some(remote)) =
-                (realignment, partition.remote())
-                && offset < remote.resume_offset()
-            {
-                return refuse("the records to remove are in tiered storage");
+            if let PartitionState::Failed(failure) = state {
+                planned.push((key, remedy(*failure, partition).map_err(refuse)?));
             }
-            planned.push((key, realignment));
         }
         for (key, realignment) in planned {
-            let restarted = (realignment == Realignment::TruncateTo(Offset::ZERO)).then_some(now);
-            self.enter(key, PartitionState::Realigning(realignment), restarted);
+            self.realign(key, realignment, now);
         }
         Ok(())
     }
@@ -190,6 +259,7 @@ impl Planner<'_, '_> {
         &mut self,
         leader: BrokerId,
         reports: Vec<PartitionReport>,
+        now: Timestamp,
     ) -> bool {
         let mut promoting = Vec::new();
         for report in reports {
@@ -198,10 +268,16 @@ impl Planner<'_, '_> {
                 (it.leader, it.leader_epoch) == (leader, report.leader_epoch)
                     && from.is_some_and(|from| may_report(&from.state, &report.state))
             });
-            if is_current {
-                promoting.extend((!report.state.is_copy()).then_some(report.key.0));
-                self.enter(report.key, report.state, None);
+            if !is_current {
+                continue;
             }
+            if let PartitionState::Failed(failure) = report.state
+                && self.continue_first_copy(report.key, failure, now)
+            {
+                continue;
+            }
+            promoting.extend((!report.state.is_copy()).then_some(report.key.0));
+            self.enter(report.key, report.state, None);
         }
         promoting.sort_unstable();
         promoting.dedup();

@@ -4,7 +4,7 @@ use crate::controller::{Reply, Request};
 use crate::recovery::recovered_records;
 use crate::{Image, PartitionImage};
 use milena_wire::model::Uuid;
-use milena_wire::model::mirror::{PartitionState, Promotion};
+use milena_wire::model::mirror::{Failure, PartitionState, Promotion};
 
 fn change(cluster: &mut Cluster, change: MirrorChange) -> Result<(), Refusal> {
     let request = Request::Mirror {
@@ -53,16 +53,30 @@ fn mode(image: &Image) -> TopicMode {
 }
 
 fn report_promotion(cluster: &mut Cluster, leader_epoch: LeaderEpoch) {
+    let promotion = Promotion {
+        end: Offset(3),
+        is_planned: false,
+        source_end: None,
+        aborted_count: 0,
+        aborted: Vec::new(),
+    };
+    report(cluster, leader_epoch, PartitionState::Promoted(promotion));
+}
+
+/// Reports a state as the current leader, and returns whether the partition has failed.
+fn fails_after(cluster: &mut Cluster, state: PartitionState) -> bool {
+    report(cluster, partition(cluster).leader_epoch, state);
+    matches!(
+        partition(cluster).mirror.unwrap().state,
+        PartitionState::Failed(_)
+    )
+}
+
+fn report(cluster: &mut Cluster, leader_epoch: LeaderEpoch, state: PartitionState) {
     let report = PartitionReport {
         key: (cluster.image().topic("letters").unwrap().id, 0),
         leader_epoch,
-        state: PartitionState::Promoted(Promotion {
-            end: Offset(3),
-            is_planned: false,
-            source_end: None,
-            aborted_count: 0,
-            aborted: Vec::new(),
-        }),
+        state,
     };
     let (leader, partitions) = (BrokerId(1), vec![report]);
     change(cluster, MirrorChange::Report { leader, partitions }).unwrap();
@@ -100,7 +114,55 @@ fn only_the_current_leader_completes_a_promotion_and_nothing_reverts_it() {
     assert_eq!(mode(cluster.image()), TopicMode::Promoted);
     follow(&mut cluster, "later").unwrap_err();
     change(&mut cluster, MirrorChange::Delete).unwrap();
-    assert_eq!(partition(&cluster).mirror, None);
+    let promoted = partition(&cluster);
+    assert_eq!(promoted.mirror, None);
+    let boundary = cluster.image().copy_boundary(&promoted).unwrap();
+    assert!(
+        sealing < boundary.first_own_epoch && boundary.first_own_epoch == promoted.leader_epoch
+    );
+}
+
+#[test]
+fn only_a_first_copy_continues_by_itself_and_it_restarts_only_three_times() {
+    let log_end = Offset(1);
+    let missed = PartitionState::Failed(Failure::TombstonesMissed { log_end });
+    let deleted = PartitionState::Failed(Failure::RecordsDeleted {
+        log_end,
+        source_start: Offset(2),
+    });
+    let mut cluster = mirroring();
+    for failure in [&missed, &deleted, &missed, &missed, &deleted] {
+        assert!(!fails_after(&mut cluster, failure.clone()));
+        fails_after(&mut cluster, PartitionState::Copying);
+    }
+    assert!(fails_after(&mut cluster, missed.clone()));
+    for failure in [missed, deleted] {
+        let mut cluster = mirroring();
+        let key = (cluster.image().topic("letters").unwrap().id, 0);
+        change(&mut cluster, MirrorChange::EndFirstCopy(vec![key])).unwrap();
+        assert!(fails_after(&mut cluster, failure));
+    }
+}
+
+#[test]
+fn the_newest_outcomes_are_kept_up_to_the_limit() {
+    let outcome = |producer_id, producer_epoch| TransactionOutcome {
+        id_checksum: 0,
+        producer_id,
+        producer_epoch,
+        committed_epoch: None,
+    };
+    let mut cluster = mirroring();
+    let ids = 0..TransactionOutcome::COUNT_MAX as i64;
+    for outcomes in [
+        ids.map(|id| outcome(id, 0)).collect(),
+        vec![outcome(-7, 0), outcome(0, 1)],
+    ] {
+        change(&mut cluster, MirrorChange::KeepOutcomes(outcomes)).unwrap();
+    }
+    let kept = &cluster.image().mirrors.outcomes;
+    assert_eq!(kept[..3], [outcome(-7, 0), outcome(0, 1), outcome(1, 0)]);
+    assert_eq!(kept.len(), TransactionOutcome::COUNT_MAX);
 }
 
 #[test]

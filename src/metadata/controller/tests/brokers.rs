@@ -43,7 +43,7 @@ fn each_incarnation_gets_a_higher_epoch_and_the_first_finalizes_features() {
     );
     assert_eq!(cluster.image().features.get(METADATA_VERSION), Some(&33));
     assert_eq!(cluster.image().features.get("group.version"), Some(&1));
-    assert_eq!(cluster.image().features.get(RECORDS_VERSION), Some(&6));
+    assert_eq!(cluster.image().features.get(RECORDS_VERSION), Some(&7));
     assert_eq!(
         cluster.image().features.len(),
         7,

@@ -105,6 +105,7 @@ fn later_records() -> Vec<MetadataRecord> {
         records_of_levels_1_and_2(),
         records_of_levels_3_and_4(),
         records_of_level_6(),
+        records_of_level_7(),
     ]
     .concat()
 }
@@ -256,6 +257,29 @@ fn records_of_level_6() -> Vec<MetadataRecord> {
     records
 }
 
+fn records_of_level_7() -> Vec<MetadataRecord> {
+    vec![
+        MetadataRecord::FirstCopy {
+            topic_id: TOPIC,
+            partition: 7,
+            restarts: Some(1),
+        },
+        MetadataRecord::FirstOwnEpoch {
+            topic_id: TOPIC,
+            partition: 7,
+            epoch: 2,
+        },
+        MetadataRecord::TransactionOutcomes {
+            outcomes: vec![TransactionOutcome {
+                id_checksum: 3,
+                producer_id: 4,
+                producer_epoch: 6,
+                committed_epoch: Some(5),
+            }],
+        },
+    ]
+}
+
 fn rebalance() -> ClusterRebalance {
     ClusterRebalance {
         id: 1,
@@ -337,6 +361,9 @@ const LATER: &[(u16, &str)] = &[
         30,
         "010101010101010101010101010101010e0104060101080a01010c0e10",
     ),
+    (32, "010101010101010101010101010101010e0101"),
+    (33, "010101010101010101010101010101010e04"),
+    (34, "0103080c010a"),
 ];
 
 /// The stored bytes of `records` in format 1, in hexadecimal.

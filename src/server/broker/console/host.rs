@@ -144,6 +144,13 @@ impl Host for BrokerHost {
         (self.settings)(&self.image.load(), topic).compacts
     }
 
+    fn mirror_of(&self, topic: &str) -> Option<String> {
+        let image = self.image.load();
+        let id = &image.topic(topic)?.id;
+        let origin = image.mirrors.topics.get(id)?;
+        image.is_mirrored(id).then(|| origin.mirror.clone())
+    }
+
     fn health(&self) -> LocalFuture<'_, Option<ClusterHealth>> {
         Box::pin(self.reporter.cluster_health())
     }

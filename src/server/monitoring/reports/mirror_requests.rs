@@ -1,12 +1,24 @@
-//! Passes the Mirrors requests of clients to the thread of mirrors, and maps its errors.
+//! Passes the Mirrors requests of clients to the thread of mirrors, and reports on the mirrors to other
+//! brokers.
 
 use std::sync::Arc;
 
 use crate::monitoring::BrokerView;
 use milena_api::errors::ApiError;
-use milena_mirror::MirrorError;
-use milena_wire::model::ErrorCode;
+use milena_mirror::{BrokerReport, MirrorError};
 use milena_wire::model::mirror::{MirrorResponse, Operation};
+use milena_wire::model::{ErrorCode, TopicPartition};
+
+/// Returns the progress and the integrity of the mirror partitions that this broker leads.
+pub(super) fn report(view: &BrokerView) -> BrokerReport {
+    let image = view.image.load();
+    let mut report = view.mirrors.report();
+    report.add_integrity(|(topic_id, index)| {
+        let name = TopicPartition::new(Arc::clone(&image.topic_by_id(&topic_id)?.name), index);
+        view.log_dirs.is_intact(&name, topic_id)
+    });
+    report
+}
 
 pub(super) async fn execute(
     view: Option<Arc<BrokerView>>,

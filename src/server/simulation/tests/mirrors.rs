@@ -5,11 +5,15 @@
 
 mod combinations;
 mod conditions;
+mod first_copy;
+mod inventory;
 mod producers;
+mod promotion;
 mod site;
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -35,6 +39,15 @@ struct Variant {
     is_tiered: bool,
     /// The source holds unclean elections and deletes records, and the operator recovers.
     is_lossy: bool,
+    /// The new cluster has had producers before the mirror, with ids that the source has issued too.
+    has_earlier_producers: bool,
+}
+
+impl Variant {
+    /// Whether the promotion finds every record that the source has acknowledged.
+    fn is_complete(self) -> bool {
+        self.is_planned && !self.is_lossy
+    }
 }
 
 #[test]
@@ -48,6 +61,7 @@ fn a_mirror_equals_its_source_and_its_promotion_loses_nothing() {
                 // A tier keeps a mirror from following a truncation.
                 is_tiered: !is_lossy && simulation.below(3) == 0,
                 is_lossy,
+                has_earlier_producers: simulation.below(2) == 0,
             };
             log::info!("{variant:?}");
             trial(simulation, variant).await;
@@ -58,10 +72,16 @@ fn a_mirror_equals_its_source_and_its_promotion_loses_nothing() {
 async fn trial(simulation: Simulation, variant: Variant) {
     let pair = Rc::new(Pair::start(&simulation, variant.is_tiered).await);
     create_topics(&pair.old, variant).await;
-    let mut producers = Vec::new();
-    for number in 0..4 {
-        producers.push(Producer::start(&pair.old, number, number >= 2).await);
-    }
+    let producers = start_producers(&pair.old, 0..4).await;
+    let earlier = start_producers(
+        &pair.new,
+        20..if variant.has_earlier_producers {
+            24
+        } else {
+            20
+        },
+    )
+    .await;
     let is_writing = Rc::new(Cell::new(true));
     let writers = producers.into_iter().map(|it| {
         let is_writing = Rc::clone(&is_writing);
@@ -97,16 +117,27 @@ async fn trial(simulation: Simulation, variant: Variant) {
         pair.status_when(|it| it.topics.len() == 2).await;
         promote(&pair, Action::Promote, variant).await;
         assert_eq!(pair.new.committed(GROUP).await, offsets);
+        assert_eq!(ends(&pair.new).await, offsets);
     }
+    repeat_commits(&pair.new, &mut producers, variant).await;
     let before: Vec<_> = producers
         .iter_mut()
         .flat_map(Producer::take_acknowledged)
         .collect();
-    let after = write_after_promotion(&pair.new, producers, variant).await;
+    let after = write_after_promotion(&pair.new, earlier, producers, variant).await;
     if let Some(faults) = faults {
         faults.end().await;
     }
     check(&pair, variant, &before, &after).await;
+}
+
+/// The first two are idempotent, and the others transactional.
+async fn start_producers(site: &Site, numbers: Range<u64>) -> Vec<Producer> {
+    let mut producers = Vec::new();
+    for (index, number) in numbers.enumerate() {
+        producers.push(Producer::start(site, number, index >= 2).await);
+    }
+    producers
 }
 
 async fn create_topics(source: &Site, variant: Variant) {
@@ -134,9 +165,16 @@ fn mirror_settings(variant: Variant) -> Vec<(&'static str, &'static str)> {
         ("mirror.topic.config.local.retention.ms", "4000"),
     ];
     let tiering = tiering.into_iter().filter(|_| variant.is_tiered);
-    tiering
-        .chain([("mirror.replication.factor", "3")])
-        .collect()
+    // Only the source may lose records.
+    let durability = [
+        ("mirror.replication.factor", "3"),
+        ("mirror.topic.config.min.insync.replicas", "2"),
+        (
+            "mirror.topic.config.unclean.leader.election.enable",
+            "false",
+        ),
+    ];
+    tiering.chain(durability).collect()
 }
 
 /// Moves a group's offset, and in a lossy trial sometimes deletes records and recovers.
@@ -201,12 +239,31 @@ async fn repair_source(pair: &Pair) {
     .await;
 }
 
-async fn commit_ends(source: &Site) -> BTreeMap<TopicPartition, Offset> {
+async fn ends(site: &Site) -> BTreeMap<TopicPartition, Offset> {
     let mut ends = BTreeMap::new();
     for (topic, index) in PARTITIONS {
-        let end = source.log((topic, index)).await.end;
+        let end = site.log((topic, index)).await.end;
         ends.insert(TopicPartition::new(topic, index), Offset(end));
     }
+    ends
+}
+
+/// Requires that a commit is confirmed only after a planned promotion, and never for an abort.
+async fn repeat_commits(site: &Site, producers: &mut [Producer], variant: Variant) {
+    for producer in producers {
+        if let Some((was_committed, is_confirmed)) = producer.repeat_commit(site).await {
+            let is_due = was_committed && variant.is_planned;
+            // An unclean election can take the producer's last marker from the source.
+            assert!(
+                is_confirmed == is_due || is_due && variant.is_lossy,
+                "committed: {was_committed}, confirmed: {is_confirmed}"
+            );
+        }
+    }
+}
+
+async fn commit_ends(source: &Site) -> BTreeMap<TopicPartition, Offset> {
+    let ends = ends(source).await;
     source.commit(GROUP, &ends).await;
     ends
 }
@@ -230,19 +287,25 @@ async fn promote(pair: &Pair, action: Action, variant: Variant) {
     .await;
 }
 
-/// New producers start before the old ones, which keep their ids and sequences.
+/// The new cluster's producers write before those of the source. These keep their ids and sequences,
+/// unless the new cluster has issued the same ids.
 async fn write_after_promotion(
     site: &Site,
+    mut producers: Vec<Producer>,
     old: Vec<Producer>,
     variant: Variant,
 ) -> Vec<Acknowledged> {
-    let is_complete = variant.is_planned && !variant.is_lossy;
-    let mut producers = Vec::new();
+    let is_complete = variant.is_complete();
     for number in 0..6 {
         producers.push(Producer::start(site, 10 + number, number >= 4).await);
     }
     for producer in old {
-        producers.push(producer.move_to(site, is_complete).await);
+        let restarts = variant.has_earlier_producers;
+        let mut producer = producer.move_to(site, is_complete && !restarts).await;
+        if restarts {
+            producer.init().await;
+        }
+        producers.push(producer);
     }
     let mut acknowledged = Vec::new();
     for _ in 0..2 {
@@ -290,8 +353,8 @@ async fn check(pair: &Pair, variant: Variant, before: &[Acknowledged], after: &[
                 "{key:?}"
             );
         }
-        let is_copied = variant.is_planned && !variant.is_lossy;
-        let expected = before.iter().filter(|_| is_copied).chain(after);
+        let copied = before.iter().filter(|_| variant.is_complete());
+        let expected = copied.chain(after);
         check_stored(&copy, expected.filter(|it| it.partition == key));
     }
     if variant.is_planned {

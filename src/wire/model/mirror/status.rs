@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{PartitionState, Properties, TopicMode};
+use super::{Inventory, PartitionState, Properties, TopicMode};
 use crate::model::{BrokerId, Offset, TopicId};
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -14,6 +14,7 @@ pub struct MirrorResponse {
     pub check: Check,
     /// Why a group cannot be moved yet.
     pub pending: Option<String>,
+    pub inventory: Option<Inventory>,
 }
 
 /// The result of examining a source.
@@ -28,7 +29,9 @@ pub struct Check {
     pub bytes: Option<u64>,
     /// The free space of this cluster.
     pub free_bytes: Option<u64>,
+    /// They include what the inventory leaves behind, and its warnings.
     pub findings: Vec<Finding>,
+    pub inventory: Option<Inventory>,
 }
 
 /// Something that will not be copied.
@@ -59,6 +62,8 @@ pub struct MirrorStatus {
     pub bytes_per_second: u64,
     /// The time until the lag is zero, if it is known and shrinks.
     pub seconds_left: Option<u64>,
+    /// The latest inventory of the source, if the coordinating broker has taken one.
+    pub inventory: Option<Inventory>,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -95,6 +100,8 @@ pub struct Progress {
     pub error: Option<String>,
     /// Whether the partition has neither advanced nor been up to date for a long time.
     pub is_stalled: bool,
+    /// Whether the leader's log has no known damage.
+    pub is_intact: Option<bool>,
 }
 
 impl PartitionStatus {

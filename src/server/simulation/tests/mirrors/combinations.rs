@@ -14,7 +14,7 @@ use milena_wire::model::{Offset, TopicPartition};
 const SEGMENT: &str = "letters-0/00000000000000000000.log";
 
 /// Sets a key of the topic, or with an empty name the default of all brokers.
-async fn configure(site: &Site, topic: &str, key: &str, value: &str) {
+pub(super) async fn configure(site: &Site, topic: &str, key: &str, value: &str) {
     let kind = if topic.is_empty() {
         ConfigResourceType::Broker
     } else {
@@ -26,12 +26,12 @@ async fn configure(site: &Site, topic: &str, key: &str, value: &str) {
     results.unwrap().into_values().for_each(Result::unwrap);
 }
 
-async fn wait_for_promotion(pair: &Pair) {
+pub(super) async fn wait_for_promotion(pair: &Pair) {
     pair.status_when(|it| it.topics[0].label() == "promoted")
         .await;
 }
 
-async fn leader_of(site: &Site) -> usize {
+pub(super) async fn leader_of(site: &Site) -> usize {
     let metadata = site.admin.metadata(Some(vec![PLAIN.to_owned()]), false);
     let leader = metadata.await.unwrap().topics[0].partitions[0].leader_id;
     usize::try_from(leader - 1).unwrap()
@@ -47,7 +47,7 @@ async fn stored_bytes(site: &Site, index: usize) -> usize {
     segments.map(|(_, bytes)| bytes.len()).sum()
 }
 
-async fn subjects_of(site: &Site, kind: &str) -> Vec<String> {
+pub(super) async fn subjects_of(site: &Site, kind: &str) -> Vec<String> {
     let problems = site.admin.cluster_health().await.unwrap().problems;
     let matching = problems.into_iter().filter(|it| it.kind == kind);
     matching.map(|it| it.subject).collect()
@@ -70,8 +70,8 @@ fn a_power_loss_after_a_failover_keeps_the_records_and_the_abort_of_a_transactio
         }
         pair.new.wait_for_brokers().await;
         let log = pair.new.stable_log(FIRST).await;
-        // The abort marker and the end of the copy follow the records.
-        assert_eq!((log.committed.len(), log.end), (23, 26));
+        // The abort marker follows the records.
+        assert_eq!((log.committed.len(), log.end), (23, 25));
     });
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::PLAIN;
+use super::combinations::{subjects_of, wait_for_promotion};
 use super::producers::Producer;
 use super::site::{MIRROR, Pair, Site, retry};
 use crate::simulation::Simulation;
@@ -13,11 +14,17 @@ use milena_wire::model::{ErrorCode, Offset, TopicPartition};
 
 pub(super) const FIRST: (&str, i32) = (PLAIN, 0);
 
-/// Runs a scenario on a mirror that has copied three records of one partition.
-pub(super) fn with_mirror(topic: NewTopic, scenario: impl AsyncFnOnce(Pair, Producer)) {
+/// Runs a scenario on two empty clusters.
+pub(super) fn with_pair(scenario: impl AsyncFnOnce(Pair)) {
     Simulation::run(1, async |simulation| {
         super::super::init_logging(&simulation);
-        let pair = Pair::start(&simulation, false).await;
+        scenario(Pair::start(&simulation, false).await).await;
+    });
+}
+
+/// Runs a scenario on a mirror that has copied three records of one partition.
+pub(super) fn with_mirror(topic: NewTopic, scenario: impl AsyncFnOnce(Pair, Producer)) {
+    with_pair(async |pair| {
         pair.old.create(topic).await;
         let mut producer = Producer::start(&pair.old, 0, false).await;
         producer.write_round(&[FIRST; 3], true).await.unwrap();
@@ -37,7 +44,7 @@ pub(super) async fn wait_for_end(pair: &Pair, end: i64) -> MirrorStatus {
     .await
 }
 
-async fn wait_for_failure(pair: &Pair) -> PartitionState {
+pub(super) async fn wait_for_failure(pair: &Pair) -> PartitionState {
     let has_failed = |status: &MirrorStatus| status.topics[0].label() == "failed";
     let mut status = pair.status_when(has_failed).await;
     status.topics.remove(0).partitions.remove(0).state
@@ -184,6 +191,35 @@ fn a_recreated_topic_is_not_followed_and_its_copy_can_be_kept() {
             .await
             .unwrap();
         wait_for_end(&pair, 5).await;
+    });
+}
+
+#[test]
+fn a_standby_is_restored_after_a_fail_back() {
+    with_mirror(NewTopic::new(PLAIN), async |pair, _| {
+        pair.apply(Action::Stop).await;
+        wait_for_promotion(&pair).await;
+        // A fail-back replaces the source's topic, and the standby's is then deleted.
+        for site in [&pair.old, &pair.new] {
+            let deleted = site.admin.delete_topics(vec![PLAIN.to_owned()]).await;
+            deleted.unwrap().into_values().for_each(Result::unwrap);
+        }
+        pair.old.create(NewTopic::new(PLAIN)).await;
+        let mut producer = Producer::start(&pair.old, 1, false).await;
+        producer.write_round(&[FIRST; 5], true).await.unwrap();
+        pair.apply(Action::Start { exclude: None }).await;
+        wait_for_end(&pair, 5).await;
+    });
+}
+
+#[test]
+fn a_stopped_source_is_one_problem() {
+    with_mirror(NewTopic::new(PLAIN).partitions(6), async |pair, _| {
+        for index in 0..3 {
+            pair.old.kill(index).await;
+        }
+        pass(&pair, 120).await;
+        assert_eq!(subjects_of(&pair.new, "mirror").await, ["old stalled"]);
     });
 }
 

@@ -40,6 +40,8 @@ pub(super) struct Producer {
     pub(super) age_ms: i64,
     /// The partition, key and value of the last batch.
     last: Option<(Partition, u64, u64)>,
+    /// The identity in the last transaction that has ended, and whether that was committed.
+    last_transaction: Option<((i64, i16), bool)>,
     acknowledged: Vec<Acknowledged>,
 }
 
@@ -56,6 +58,7 @@ impl Producer {
             next_value: number * 1_000_000,
             age_ms: 0,
             last: None,
+            last_transaction: None,
             acknowledged: Vec::new(),
         };
         producer.init().await;
@@ -75,21 +78,35 @@ impl Producer {
         self
     }
 
+    /// Commits the last transaction again in another cluster, as a restored Flink job does. Returns
+    /// whether the producer had committed it, and whether that cluster confirms the commit.
+    pub(super) async fn repeat_commit(&mut self, site: &Site) -> Option<(bool, bool)> {
+        let (identity, was_committed) = self.last_transaction?;
+        self.client = RetryingClient::of_cluster(&site.simulation, &self.name, &site.hosts);
+        self.find_coordinator().await;
+        self.identity = identity;
+        Some((was_committed, self.end_transaction(true).await.is_ok()))
+    }
+
     /// Continues as an idempotent client does after the broker has lost some of its batches.
     pub(super) fn bump_epoch(&mut self) {
         self.identity.1 += 1;
         self.sequences.clear();
     }
 
-    async fn init(&mut self) {
+    async fn find_coordinator(&self) {
+        let find = message!(FindCoordinatorRequest {
+            key_type: 1,
+            coordinator_keys: vec![self.name.as_str().into()],
+        });
+        self.client
+            .call(4, &find, |it| it.coordinators[0].error_code)
+            .await;
+    }
+
+    pub(super) async fn init(&mut self) {
         if self.is_transactional {
-            let find = message!(FindCoordinatorRequest {
-                key_type: 1,
-                coordinator_keys: vec![self.name.as_str().into()],
-            });
-            self.client
-                .call(4, &find, |it| it.coordinators[0].error_code)
-                .await;
+            self.find_coordinator().await;
         }
         let request = message!(InitProducerIdRequest {
             transactional_id: self.is_transactional.then(|| self.name.as_str().into()),
@@ -210,6 +227,7 @@ impl Producer {
         if response.error_code != 0 {
             return Err(response.error_code);
         }
+        self.last_transaction = Some((self.identity, commits));
         self.identity = (response.producer_id, response.producer_epoch);
         self.sequences.clear();
         Ok(())

@@ -24,7 +24,7 @@ use milena_config::ServerConfig;
 use milena_mirror::verify::{self, Verdict};
 use milena_mirror::{Outside, Source};
 use milena_tier::SeededStore;
-use milena_wire::model::mirror::{Action, MirrorStatus, Operation, Properties};
+use milena_wire::model::mirror::{Action, MirrorResponse, MirrorStatus, Operation, Properties};
 use milena_wire::model::{Offset, TopicId, TopicPartition};
 use milena_wire::record::batches;
 
@@ -343,6 +343,11 @@ impl Pair {
 
     /// Creates the mirror and starts it for all topics.
     pub(super) async fn mirror(&self, settings: &[(&str, &str)]) {
+        self.create_mirror(settings).await;
+        self.apply(Action::Start { exclude: None }).await;
+    }
+
+    pub(super) async fn create_mirror(&self, settings: &[(&str, &str)]) {
         let create = Operation::Create {
             mirror: MIRROR.to_owned(),
             properties: self.properties(settings),
@@ -351,7 +356,31 @@ impl Pair {
             self.new.admin.mirror(create.clone()).await
         })
         .await;
-        self.apply(Action::Start { exclude: None }).await;
+    }
+
+    /// Sends an operation while both clusters are healthy.
+    pub(super) async fn execute(&self, operation: Operation) -> MirrorResponse {
+        self.new.admin.mirror(operation).await.unwrap()
+    }
+
+    pub(super) async fn start_topics(&self, topics: &str, exclude: Option<&str>) {
+        let start = Operation::Apply {
+            mirror: MIRROR.to_owned(),
+            topics: topics.to_owned(),
+            action: Action::Start {
+                exclude: exclude.map(str::to_owned),
+            },
+        };
+        self.execute(start).await;
+    }
+
+    pub(super) async fn alter(&self, key: &str, value: &str) {
+        let alter = Operation::Alter {
+            mirror: MIRROR.to_owned(),
+            properties: Properties([(key.to_owned(), value.to_owned())].into()),
+            is_partial: true,
+        };
+        self.execute(alter).await;
     }
 
     pub(super) async fn try_to_apply(&self, action: Action) -> Result<(), ClientError> {
@@ -389,7 +418,14 @@ impl Pair {
 
     pub(super) async fn verify(&self, status: &MirrorStatus) -> Verdict {
         let outside = outside(&self.old.simulation, "verifier");
-        let source = Source::open(&outside, &self.properties(&[]), None).unwrap();
+        // As in the command, the mirror's own keys select the groups.
+        let own = status
+            .properties
+            .0
+            .iter()
+            .map(|(key, value)| (&**key, &**value));
+        let own = Vec::from_iter(own.filter(|(key, _)| key.starts_with("mirror.")));
+        let source = Source::open(&outside, &self.properties(&own), None).unwrap();
         let patience = Duration::from_secs(30);
         retry("the comparison", async || {
             verify::run(&source, &self.new.admin, status, ".*", patience).await
