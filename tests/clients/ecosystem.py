@@ -26,6 +26,8 @@ SPARK = [("org.apache.spark", f"spark-{part}_2.13", "4.3.0")
          for part in ("sql", "sql-kafka-0-10", "streaming", "streaming-kafka-0-10")]
 # Connect comes first, so that its version of the Kafka client is selected.
 DEBEZIUM = [("org.apache.kafka", "connect-runtime", "4.4.0"), ("io.debezium", "debezium-connector-postgres", "3.7.1.Final"), LOGGER]
+DEBEZIUM_MYSQL = [DEBEZIUM[0], ("io.debezium", "debezium-connector-mysql", DEBEZIUM[1][2]), LOGGER]
+MYSQL = "9.3"
 SPRING_KAFKA = [("org.springframework.kafka", "spring-kafka", "4.2.0"), LOGGER]
 TELEGRAF = "1.37.2"
 TELEGRAF_PLUGINS = "custom,inputs.kafka_consumer,outputs.kafka,inputs.file,outputs.file,parsers.influx,serializers.influx"
@@ -76,9 +78,21 @@ def stand_in(name: str, main: str, client_version: str) -> Suite:
             "-cp", classpath, main], {}
 
 
+def mysql() -> str:
+    """Install MySQL's server and client, and return the directory of their programs."""
+    prefix = CACHE / f"mysql-{MYSQL}"
+    if not (prefix / "bin/mysqld").exists():
+        needs("micromamba")
+        quiet(["micromamba", "create", "--yes", "--quiet", "--prefix", str(prefix), "--channel", "conda-forge",
+               f"mysql-server={MYSQL}", f"mysql-client={MYSQL}"])
+    return str(prefix / "bin")
+
+
 def migration() -> Suite:
-    streams = installs.streams()[1]["STREAMS_CLASSES"]
-    (_, suite), environment = java_script("migration", compiled("spark", SPARK), STREAMS_CLASSES=streams)
+    (reader,), _ = installs.go("ecosystem/kafka-go-reader")()
+    (_, suite), environment = java_script(
+        "migration", compiled("spark", SPARK), STREAMS_CLASSES=installs.streams()[1]["STREAMS_CLASSES"], KAFKA_GO_READER=reader,
+        FLINK_CLASSES=compiled("flink", FLINK), DEBEZIUM_CLASSES=jars("debezium-mysql", DEBEZIUM_MYSQL), MYSQL_BIN=mysql())
     return [installs.python_with_serializers(), suite], environment
 
 

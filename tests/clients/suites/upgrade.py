@@ -141,7 +141,7 @@ for step, (number, binary) in enumerate(STEPS, 1):
         with check("voters of both releases elect each other"):
             elect_across_releases()
 with check("that continues at the highest feature levels"):
-    milena(ALL, "features", "upgrade", "--feature=milena.metadata.version=6", "--feature=share.version=2", "--feature=streams.version=1")
+    milena(ALL, "features", "upgrade", "--feature=milena.metadata.version=7", "--feature=share.version=2", "--feature=streams.version=1")
     await_progress()
 ending.set()
 writer.join(120)

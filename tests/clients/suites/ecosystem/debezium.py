@@ -5,12 +5,10 @@ import os
 import pathlib
 import shutil
 import tempfile
-import urllib.error
-import urllib.request
 
 import harness
-from checks import check, finish, true
-from support import Cluster, announce, configure, eventually, jar_version, java, output_of, same_sequence, started
+from checks import check, finish
+from support import Cluster, announce, configure, eventually, jar_version, java, output_of, register, same_sequence, started
 
 TOPIC = "shop.public.orders"
 ROWS_PER_ROUND = 100
@@ -74,20 +72,6 @@ def change_and_verify() -> None:
     verify()
 
 
-def register(connector: bytes) -> bool:
-    """Submit the connector. Return False while the worker is starting."""
-    request = urllib.request.Request(f"http://127.0.0.1:{REST_PORT}/connectors/shop/config", connector,
-                                     {"Content-Type": "application/json"}, method="PUT")
-    try:
-        urllib.request.urlopen(request, timeout=120).close()
-        return True
-    except urllib.error.HTTPError as error:
-        true(error.code in (404, 409, 500, 503), f"the connector is rejected: {error.read()!r}")
-    except OSError:
-        pass
-    return False
-
-
 postgres_version = output_of(str(POSTGRES / "postgres"), "--version").split()[2]
 announce("Debezium", f"{jar_version('debezium-connector-postgres')}, Connect {jar_version('connect-runtime')}, "
                      f"PostgreSQL {postgres_version.split('.')[0]}")
@@ -101,7 +85,7 @@ worker = started("worker", java("org.apache.kafka.connect.cli.ConnectDistributed
 
 with check("captures a snapshot, then inserts, updates and deletes in order"):
     connector = pathlib.Path(configure("debezium-postgres.json", {"5432": str(DATABASE_PORT)})).read_bytes()
-    eventually("the worker accepts the connector", lambda: register(connector), program=worker)
+    eventually("the worker accepts the connector", lambda: register(REST_PORT, connector), program=worker)
     verify()
     change_and_verify()
 

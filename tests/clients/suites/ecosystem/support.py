@@ -3,12 +3,14 @@ import os
 import pathlib
 import subprocess
 import time
+import urllib.error
+import urllib.request
 from collections.abc import Callable, Iterable
 from typing import Any
 
 from confluent_kafka import (OFFSET_BEGINNING, OFFSET_STORED, Consumer, ConsumerGroupTopicPartitions, IsolationLevel, KafkaError,
                              KafkaException, Message, Producer, TopicPartition)
-from confluent_kafka.admin import AdminClient, NewTopic, OffsetSpec
+from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic, OffsetSpec
 
 import harness
 from checks import control, equal, true
@@ -50,9 +52,9 @@ def started(name: str, command: list[str]) -> Program:
     return program
 
 
-def java(*arguments: str) -> list[str]:
-    """Return the command that runs a class of the program under test."""
-    return [*JAVA, "-Xmx1g", "-cp", os.environ["PROGRAM_CLASSES"], *arguments]
+def java(*arguments: str, classes: str = "PROGRAM_CLASSES") -> list[str]:
+    """Return the command that runs a class of the program under test. `classes` is the variable with its class path."""
+    return [*JAVA, "-Xmx1g", "-cp", os.environ[classes], *arguments]
 
 
 def output_of(*command: str, **options: Any) -> str:
@@ -78,6 +80,20 @@ def eventually(what: str, observe: Callable[[], object], expected: object = True
             raise AssertionError(f"{program.name} exited with status {program.child.returncode}, see {program.log}")
         return found
     wait_for_value(what, read, expected, seconds=WAIT_SECONDS, every=0.3)
+
+
+def register(port: int, connector: bytes) -> bool:
+    """Submit the connector `shop` to a Kafka Connect worker. Return False while the worker is starting."""
+    request = urllib.request.Request(f"http://127.0.0.1:{port}/connectors/shop/config", connector,
+                                     {"Content-Type": "application/json"}, method="PUT")
+    try:
+        urllib.request.urlopen(request, timeout=120).close()
+        return True
+    except urllib.error.HTTPError as error:
+        true(error.code in (404, 409, 500, 503), f"the connector is rejected: {error.read()!r}")
+    except OSError:
+        pass
+    return False
 
 
 def same_sequence(found: list[Any], expected: list[Any], what: str) -> None:
@@ -107,6 +123,11 @@ class Cluster:
     def create(self, topic: str, partitions: int, config: dict[str, str] | None = None) -> None:
         self.admin.create_topics([NewTopic(topic, partitions, config=config or {})])[topic].result(60)
         eventually(f"the partitions of {topic}", lambda: len(self.ends(topic)), partitions)
+
+    def configure(self, topic: str, key: str, value: str) -> None:
+        entry = ConfigEntry(key, value, incremental_operation=AlterConfigOpType.SET)
+        resource = ConfigResource("topic", topic, incremental_configs=[entry])
+        self.admin.incremental_alter_configs([resource])[resource].result(60)
 
     def partitions(self, topic: str) -> list[int]:
         """Return the partitions of a topic, without creating it if it is missing."""

@@ -8,11 +8,13 @@ from collections.abc import Mapping
 from typing import Any
 
 from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
+from confluent_kafka.admin import AdminClient
 
 import harness
 import imitations
 import sources
-from checks import BOOTSTRAP, SERVER, Skip, check, equal, finish, has, true
+import wire
+from checks import BOOTSTRAP, SERVER, Skip, check, control, equal, finish, has, true
 from harness import wait_for_value, wait_until
 from sources import LOGIN, PASSWORD
 
@@ -72,6 +74,18 @@ def read(servers: str, topic: str) -> list[tuple[int, bytes]]:
     return records
 
 
+def commit(servers: str, group: str, topic: str, offset: int) -> None:
+    Consumer({"bootstrap.servers": servers, "group.id": group}).commit(offsets=[TopicPartition(topic, 0, offset)], asynchronous=False)
+
+
+def end_offset(servers: str, topic: str) -> int:
+    return Consumer({"bootstrap.servers": servers, "group.id": "reader"}).get_watermark_offsets(TopicPartition(topic, 0), 60)[1]
+
+
+def settings_of(topic: str) -> str:
+    return harness.milena("configs", "-b", BOOTSTRAP, "--describe", "--all", "--topic", topic).stdout
+
+
 def start(options: list[object], topics: str) -> None:
     mirrors("--create", *options)
     mirrors("--start", *options[:2], "--topics", topics)
@@ -91,8 +105,7 @@ def migrate(name: str, source: harness.Broker) -> None:
         equal(write(old, name, [f"{codec} {number}".encode() * 20 for number in range(50)], **{"compression.type": codec}), [])
     begin(old, name, b"aborted").abort_transaction(60)
     harness.milena("delete-records", "-b", old, "--topic", name, "--partition", 0, "--offset", 7)
-    group = Consumer({"bootstrap.servers": old, "group.id": name})
-    group.commit(offsets=[TopicPartition(name, 0, 33)], asynchronous=False)
+    commit(old, name, name, 33)
     transaction = begin(old, name, b"committed later")
     start(options, name)
     has(mirrors("--verify", *options), "The clusters are equal", "1 group")
@@ -103,6 +116,9 @@ def migrate(name: str, source: harness.Broker) -> None:
     has(mirrors(*promote), "Promoted 1 topic with 2 partitions")
     copied = read(old, name)
     equal(read(BOOTSTRAP, name), copied, "the records")
+    equal(end_offset(BOOTSTRAP, name), end_offset(old, name), "the end offset")
+    future_limit = "message.timestamp.after.max.ms=" + ("9223372036854775807" if isinstance(source, sources.OldKafka) else "3600000")
+    has(settings_of(name), future_limit)
     has(harness.milena("groups", "-b", BOOTSTRAP, "--describe", "--group", name).stdout, " 33 ")
     has(harness.milena("topics", "-b", BOOTSTRAP, "--describe", "--topic", name).stdout, "retention.ms=-1")
     for codec in CODECS:
@@ -168,6 +184,10 @@ with check("a client certificate from a keystore of the command's machine"):
 with check("SCRAM over TLS"):
     copy_from_secured("scram", "SASL", sasl("SCRAM-SHA-512", "scram.Scram"))
 
+with check("the login keys of librdkafka"):
+    copy_from_secured("librdkafka", "SASL", {"security.protocol": "SASL_SSL", "ssl.ca.location": secured.trust["ssl.truststore.location"],
+                                             "sasl.mechanisms": "PLAIN", "sasl.username": "reader", "sasl.password": PASSWORD})
+
 with check("OAUTHBEARER with client credentials"):
     oauth = sasl("OAUTHBEARER", "oauthbearer.OAuthBearer", f'clientId="reader" clientSecret="{PASSWORD}"')
     copy_from_secured("oauth", "SASL", {**oauth, "sasl.oauthbearer.token.endpoint.url": sources.token_endpoint()})
@@ -180,6 +200,40 @@ with check("as in Confluent Cloud: PLAIN over TLS, no permission on the cluster,
     start(config("quota", secured.advertised["SASL"], plain), "shared-large")
     wait_for_value("the copied records", lambda: len(read(BOOTSTRAP, "shared-large")), 130)
     end("quota")
+
+with check("transactional ids that the source hides are left behind until it shows them"):
+    create_topic(secured.bootstrap, "shared-ledger")
+    begin(secured.bootstrap, "shared-ledger", b"entry").commit_transaction(60)
+    options = config("ledger", secured.advertised["SASL"], plain)
+    start(options, "shared-ledger")
+    has(mirrors("--verify", *options, status=1), "left behind", "in shared-ledger", "grant Describe")
+    allow("--operation", "Describe", "--transactional-id", "*")
+    wait_until("equal clusters", lambda: "The clusters are equal" in mirrors("--verify", *options, status=None))
+    end("ledger")
+
+with check("lists select topics and groups, and each command and the console name what is left behind"):
+    for topic in "orders", "jobs", "salaries", "__heartbeat":
+        create_topic(secured.bootstrap, topic, "--config", "min.insync.replicas=2", "--config", "segment.ms=7000")
+    for group in "billing", "team:shipping", "tests":
+        commit(secured.bootstrap, group, "orders", 0)
+    options = config("lists", secured.bootstrap, {"mirror.groups.include": "billing,team:shipping,biling"})
+    selection = ["--topics", "orders,jobs,salaries,.*beat", "--exclude", "jobs,salaries"]
+    left = ["left behind: 1 topic (__heartbeat)", "mirror.acls.enable", "biling in mirror.groups.include matches no group"]
+    has(mirrors("--check", *options[2:], *selection), "2 groups", "excluded: 2 topics (jobs, salaries)", *left)
+    mirrors("--create", *options)
+    mirrors("--start", *options[:2], *selection)
+    has(settings_of("orders"), "min.insync.replicas=2")
+    wait_until("the inventory", lambda: "__heartbeat" in harness.http(BOOTSTRAP, harness.CONSOLE, "/mirrors")[1])
+    page = harness.http(BOOTSTRAP, harness.CONSOLE, "/topic?topic=orders")[1]
+    true("Read-only mirror" in page and "Produce record" not in page, "the console offers to write to a mirror topic")
+    has(mirrors("--verify", *options, status=1), *left)
+    mirrors("--start", *options[:2], "--topics", "__heartbeat")
+    has(mirrors("--promote", *options[:2], "--topics", ".*"), "Promoted 2 topics", *left[1:])
+    has(harness.milena("groups", "-b", BOOTSTRAP, "--list").stdout, "billing", "team:shipping")
+    mirrors("--alter", *options[:2], "--mirror-property", "mirror.acls.enable=false", "--mirror-property", "mirror.quotas.enable=false")
+    has(mirrors("--verify", *options), "The clusters are equal")
+    has(harness.http(BOOTSTRAP, harness.CONSOLE, "/topic?topic=orders")[1], "Produce record")
+    mirrors("--delete", *options[:2])
 
 with check("the check names a wrong password, a missing permission and a name that is taken, and nothing starts"):
     wrong = config("wrong", secured.advertised["SASL"], sasl("PLAIN", "plain.Plain", 'username="reader" password="wrong"'))
@@ -197,12 +251,16 @@ with check("as in Amazon MSK: tokens from IAM keys, in sessions that expire"):
     tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     tls.load_cert_chain("broker.crt", "broker.key")
     msk = imitations.Msk(secured.ports["MSK"], tls)
-    copy_from_secured("msk", "MSK", {**over_tls, "sasl.mechanism": "AWS_MSK_IAM", "aws.region": "eu-west-1",
-                                     "aws.access.key.id": "AKIDEXAMPLE", "aws.secret.access.key": PASSWORD})
+    iam = {**over_tls, "sasl.mechanism": "AWS_MSK_IAM", "aws.region": "eu-west-1", "aws.access.key.id": "AKIDEXAMPLE",
+           "aws.secret.access.key": PASSWORD, "mirror.acls.enable": "false", "mirror.quotas.enable": "false"}
+    copy_from_secured("msk", "MSK", iam)
     true(msk.logins > 2, f"{msk.logins} logins")
+    role = {"sasl.jaas.config": 'software.amazon.msk.auth.iam.IAMLoginModule required awsRoleArn="arn:aws:iam::1:role/reader";'}
+    has(mirrors("--check", *config("role", secured.advertised["MSK"], {**iam, **role})[2:], "--topics", "none"), "has awsRoleArn")
 
 with check("as in Redpanda: Fetch 11, unknown topic keys, and a control batch that is no marker"):
-    redpanda = imitations.Redpanda(secured.ports["REDPANDA"])
+    cluster_id = AdminClient({"bootstrap.servers": secured.bootstrap}).list_topics(timeout=60).cluster_id
+    redpanda = imitations.Redpanda(secured.ports["REDPANDA"], cluster_id)
     create_topic(secured.bootstrap, "pandas", "--config", "file.delete.delay.ms=1")
     transaction = begin(secured.bootstrap, "pandas", imitations.FIRST, bytes(4))
     write(secured.bootstrap, "pandas", [imitations.FENCE], bytes(4))
@@ -212,8 +270,27 @@ with check("as in Redpanda: Fetch 11, unknown topic keys, and a control batch th
     start(options, "pandas")
     mirrors("--promote", "--mirror", "redpanda", "--topics", "pandas")
     equal(read(BOOTSTRAP, "pandas"), [(0, imitations.FIRST)], "the committed records")
-    equal(max(redpanda.fetch_versions), 11, "the version of Fetch")
+    equal(max(version for key, version in redpanda.requests if key == wire.FETCH), 11, "the version of Fetch")
     mirrors("--delete", "--mirror", "redpanda")
+
+with check("as in Redpanda: gaps between offsets survive a kill, and Fetch 13 is not trusted to find a divergence"):
+    create_topic(secured.bootstrap, "gaps")
+    for value in imitations.HIDDEN, b"one", imitations.HIDDEN, b"two":
+        write(secured.bootstrap, "gaps", [value])
+    options = config("gaps", secured.advertised["REDPANDA"], {"mirror.acls.enable": "false", "mirror.quotas.enable": "false"})
+    start(options, "gaps")
+    has(mirrors("--verify", *options), "The clusters are equal")
+    control("kill")
+    control("start")
+    wait_for_value("the records", lambda: read(BOOTSTRAP, "gaps"), [(1, b"one"), (3, b"two")])
+    redpanda.fetch_version_max = 13
+    redpanda.requests.clear()
+    mirrors("--alter", *options[:2], "--mirror-property", "mirror.sync.interval.ms=301")
+    wait_until("Fetch 13", lambda: (wire.FETCH, 13) in redpanda.requests)
+    redpanda.requests.clear()
+    mirrors("--alter", *options[:2], "--mirror-property", "mirror.sync.interval.ms=302")
+    wait_until("a lookup of the epoch", lambda: any(key == imitations.OFFSET_FOR_LEADER_EPOCH for key, _ in redpanda.requests))
+    end("gaps")
 
 with check("a source that does not flush leaves this cluster's flushing on, unless its topic says otherwise"):
     defaults = ["configs", "-b", BOOTSTRAP, "--alter", "--broker-defaults"]
@@ -222,7 +299,7 @@ with check("a source that does not flush leaves this cluster's flushing on, unle
     create_topic(secured.bootstrap, "flush-own", "--config", "flush.messages=50")
     start(config("flush", secured.bootstrap), "flush-.*")
     for topic, expected in (("flush-default", 1), ("flush-own", 50)):
-        has(harness.milena("configs", "-b", BOOTSTRAP, "--describe", "--all", "--topic", topic).stdout, f" flush.messages={expected} ")
+        has(settings_of(topic), f" flush.messages={expected} ")
     end("flush")
     harness.milena(*defaults, "--delete-config", "log.flush.interval.messages")
 

@@ -9,9 +9,11 @@ import urllib.parse
 
 import wire
 
-SASL_HANDSHAKE, API_VERSIONS, DESCRIBE_CONFIGS, SASL_AUTHENTICATE = 17, 18, 32, 36
+METADATA, SASL_HANDSHAKE, API_VERSIONS, OFFSET_FOR_LEADER_EPOCH, DESCRIBE_CONFIGS, SASL_AUTHENTICATE = 3, 17, 18, 23, 32, 36
 # The values of a transaction's first record, and of the record that becomes Redpanda's control batch.
 FIRST, FENCE = b"first of its transaction", b"\0\0\0\0\0\0 stands for a fence"
+# The value of a record that stands for a control batch which Redpanda leaves out of its responses.
+HIDDEN = b"stands for a hidden batch"
 # The bytes of a batch before the value of its only record, if that has a key of four bytes.
 BEFORE_VALUE = wire.BATCH_OVERHEAD + 10
 
@@ -53,19 +55,41 @@ class Proxy:
 
 
 class Redpanda(Proxy):
-    """Supports Fetch up to version 11, has topic keys of its own, and sends control batches that are not transactional."""
+    """Supports Fetch up to `fetch_version_max`, and has a cluster id and topic keys of its own. It sends some control batches that
+    are not transactional, and hides others.
+    """
 
-    fetch_versions: set[int] = set()
+    def __init__(self, port: int, cluster_id: str) -> None:
+        self.cluster_id = cluster_id.encode()
+        self.fetch_version_max = 11
+        self.requests: set[tuple[int, int]] = set()
+        super().__init__(port)
 
     def respond(self, key: int, version: int, request: bytes, broker: socket.socket) -> bytes:
+        self.requests.add((key, version))
         response = super().respond(key, version, request, broker)
         if key == API_VERSIONS:
-            return response.replace(struct.pack(">hhh", wire.FETCH, 4, 18), struct.pack(">hhh", wire.FETCH, 4, 11))
+            return response.replace(struct.pack(">hhh", wire.FETCH, 4, 18), struct.pack(">hhh", wire.FETCH, 4, self.fetch_version_max))
+        if key == METADATA:
+            return response.replace(self.cluster_id, b"redpanda." + self.cluster_id[9:])
         if key == DESCRIBE_CONFIGS:
             return response.replace(b"file.delete.delay.ms", b"redpanda.remote.read")
-        if key == wire.FETCH:
-            self.fetch_versions.add(version)
-        return with_fence(response) if FENCE in response and FIRST in response else response
+        if FENCE in response and FIRST in response:
+            response = with_fence(response)
+        return without_hidden(response) if HIDDEN in response else response
+
+
+def without_hidden(response: bytes) -> bytes:
+    """Remove the batches of HIDDEN from a response of Fetch 11 for one partition."""
+    partition = 18 + 2 + int.from_bytes(response[18:20], "big") + 4
+    aborted = max(int.from_bytes(response[partition + 30:partition + 34], "big", signed=True), 0)
+    length = partition + 34 + 16 * aborted + 4
+    rest, kept = response[length + 4:], b""
+    while rest:
+        size = 12 + int.from_bytes(rest[8:12], "big")
+        kept += b"" if HIDDEN in rest[:size] else rest[:size]
+        rest = rest[size:]
+    return response[:length] + len(kept).to_bytes(4, "big") + kept
 
 
 def with_fence(response: bytes) -> bytes:

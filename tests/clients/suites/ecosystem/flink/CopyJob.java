@@ -2,6 +2,7 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.StandardOpenOption;
 import java.util.Map;
+import java.util.concurrent.CompletableFuture;
 import org.apache.flink.api.common.eventtime.WatermarkStrategy;
 import org.apache.flink.api.common.serialization.SimpleStringSchema;
 import org.apache.flink.api.common.typeinfo.Types;
@@ -11,13 +12,18 @@ import org.apache.flink.connector.kafka.sink.KafkaRecordSerializationSchema;
 import org.apache.flink.connector.kafka.sink.KafkaSink;
 import org.apache.flink.connector.kafka.source.KafkaSource;
 import org.apache.flink.connector.kafka.source.enumerator.initializer.OffsetsInitializer;
+import org.apache.flink.core.execution.JobClient;
+import org.apache.flink.core.execution.SavepointFormatType;
 import org.apache.flink.runtime.state.StateSnapshotContext;
 import org.apache.flink.streaming.api.environment.StreamExecutionEnvironment;
 import org.apache.flink.streaming.api.operators.AbstractStreamOperator;
 import org.apache.flink.streaming.api.operators.OneInputStreamOperator;
 import org.apache.flink.streaming.runtime.streamrecord.StreamRecord;
 
-/** Copies `orders` to `invoices` exactly once, in an embedded Flink cluster. Arguments: the parallelism, and a checkpoint to restore. */
+/**
+ * Copies `orders` to `invoices` exactly once, in an embedded Flink cluster. Arguments: the parallelism, and a checkpoint to restore.
+ * Once the file `stop` exists, the job stops with a savepoint in `savepoints`.
+ */
 public final class CopyJob {
     private CopyJob() {
     }
@@ -49,7 +55,16 @@ public final class CopyJob {
         environment.fromSource(source, WatermarkStrategy.noWatermarks(), "orders").uid("orders")
             .transform("freeze", Types.STRING, new Freeze()).uid("freeze")
             .sinkTo(sink).uid("invoices");
-        environment.execute("copy");
+        JobClient job = environment.executeAsync("copy");
+        CompletableFuture<?> result = job.getJobExecutionResult();
+        while (!result.isDone() && !Files.exists(Path.of("stop"))) {
+            Thread.sleep(100);
+        }
+        if (!result.isDone()) {
+            String directory = Path.of("savepoints").toAbsolutePath().toUri().toString();
+            job.stopWithSavepoint(false, directory, SavepointFormatType.CANONICAL);
+        }
+        result.get();
     }
 
     private static Configuration configuration(String[] arguments) {
