@@ -476,9 +476,9 @@ async fn opens(fixture: &str) {
 }
 
 /// One release per storage format, as listed in ARCHITECTURE.md.
-const RELEASES: [&str; 15] = [
+const RELEASES: [&str; 16] = [
     "ec3d493", "9bd3411", "7509321", "be1a398", "8612658", "2498a96", "368baf9e", "63124b84",
-    "da9debe5", "4069a0a6", "c9b4ddf4", "64fa2d5b", "a6970c7d", "8d47b700", "8cddd609",
+    "da9debe5", "4069a0a6", "c9b4ddf4", "64fa2d5b", "a6970c7d", "8d47b700", "8cddd609", "66bbeac1",
 ];
 
 #[tokio::test]
