@@ -303,9 +303,9 @@ impl Command<'_> {
         Ok(())
     }
 
-    /// Shows what a promotion would leave behind. A failure does not prevent the promotion, which
-    /// itself waits for the source.
-    async fn confirm_inventory(&self) -> Done {
+    /// Shows what a promotion would leave behind, and returns whether that is nothing. A failure
+    /// does not prevent the promotion, which itself waits for the source.
+    async fn show_inventory(&self) -> bool {
         let operation = Operation::TakeInventory {
             mirror: self.mirror.to_owned(),
             topics: self.topics.to_owned(),
@@ -320,10 +320,7 @@ impl Command<'_> {
         };
         let lines = report::accounted_for(&inventory).chain(report::omissions(&inventory));
         lines.for_each(|line| self.session.note(&line));
-        if inventory.with_fate(Fate::LeftBehind).next().is_none() && inventory.unknown.is_empty() {
-            return Ok(());
-        }
-        self.confirm("Promote without these?")
+        inventory.with_fate(Fate::LeftBehind).next().is_none() && inventory.unknown.is_empty()
     }
 
     /// Repeating the command after its topics were promoted only prints the result again.
@@ -336,8 +333,11 @@ impl Command<'_> {
         }
         let is_promoted = wait::is_promoted(&status);
         let is_planned = action == Action::Promote;
-        if is_planned && !is_promoted {
-            self.confirm_inventory().await?;
+        if is_planned {
+            let is_complete = self.show_inventory().await;
+            if !is_complete && !is_promoted {
+                self.confirm("Promote without these?")?;
+            }
         } else if !is_promoted {
             // The notes name the topics that were never created.
             report::notes(&status).for_each(|line| self.session.note(&line));

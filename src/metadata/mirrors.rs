@@ -16,6 +16,7 @@ use rpds::RedBlackTreeMapSync;
 use serde::{Deserialize, Serialize};
 
 pub use self::outcomes::{RepeatedCommit, TransactionOutcome};
+pub(crate) use self::selection::split_exclusion;
 pub use self::selection::{Choice, Selection, pattern};
 use crate::controller::{records_level, require_level};
 use crate::{Image, MetadataRecord, PartitionImage, Refusal, TopicImage};
@@ -73,7 +74,8 @@ pub struct MirrorsImage {
     pub topics: RedBlackTreeMapSync<TopicId, MirrorTopic>,
     /// The producer ids that this cluster has skipped, so that those of its sources are unused here.
     pub skipped_producer_ids: Range<i64>,
-    /// The transactional ids of planned promotions, newest first. They outlast their mirrors.
+    /// The transactional ids of planned promotions, newest first. They outlast their mirrors, but
+    /// not a failover or a new copy.
     pub outcomes: Arc<[TransactionOutcome]>,
 }
 

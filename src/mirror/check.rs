@@ -144,6 +144,14 @@ impl Checker<'_> {
                 .and_then(|topic| image.mirrors.topics.get(&topic.id));
             origin.is_some_and(|origin| Some(&*origin.mirror) == scope.mirror)
         };
+        let was_excluded =
+            |name: &&String| scope.selection.was_excluded(name) && !is_mirrored(name);
+        if names().any(|name| was_excluded(&name)) {
+            let names = some_of(names().filter(was_excluded));
+            self.warn(format!(
+                "this also copies {names}, which an earlier --exclude or promotion has covered; repeat --exclude to leave them out"
+            ));
+        }
         let mirrored = names().filter(is_mirrored).count();
         if mirrored > 0 {
             self.warn(format!(
@@ -241,6 +249,7 @@ impl Checker<'_> {
             .partitions(i32::try_from(source.leaders.len()).ok()?)
             .replication_factor(replication_factor(self.node, &image, self.source, source));
         let values = config.changes(self.node, &image, name).into_iter();
+        let values = values.filter_map(|(key, value)| Some((key, value?)));
         Some(values.fold(topic, |topic, (key, value)| topic.config(key, value)))
     }
 

@@ -5,6 +5,7 @@
 //! nothing, and a part of the source that fails to respond is reported as unknown.
 
 mod access;
+mod groups;
 mod items;
 mod topics;
 
@@ -12,9 +13,8 @@ use std::collections::BTreeSet;
 
 pub(crate) use self::items::Items;
 pub(crate) use self::topics::{ENDED, NAME_TAKEN, NO_READ};
-use crate::coordinator::{list_groups, read_offsets};
-use crate::node::Node;
-use crate::settings::{COPIES_TRANSACTIONS, EXCLUDED_GROUPS, INCLUDED_GROUPS};
+use crate::node::{Node, some_of};
+use crate::settings::COPIES_TRANSACTIONS;
 use crate::source::SourceView;
 use crate::topic_config::CopiedConfig;
 use crate::transactions::{self, Visibility};
@@ -25,10 +25,9 @@ use milena_patterns::name_list::{NameList, alternatives};
 use milena_patterns::topic_pattern::TopicPattern;
 use milena_wire::CollectTree as _;
 use milena_wire::model::mirror::{Inventory, SEAMLESS_LEVEL};
-use milena_wire::model::{ErrorCode, TopicPartition, shown};
+use milena_wire::model::{TopicPartition, shown};
 
-const GROUP: &str = "group";
-const GROUPS_PER_STEP_MAX: usize = 256;
+const SETTING: &str = "setting";
 /// The number of a list's items that are compared with the source's names.
 const LIST_ITEMS_MAX: usize = 200;
 const WARNINGS_MAX: usize = 20;
@@ -76,7 +75,10 @@ pub(crate) async fn of_mirror(
         topics: pattern(topics)?,
         is_plan: false,
     };
-    Ok(Stocktake::run(node, source, &view, &scope).await?.finish())
+    let mut stock = Stocktake::run(node, source, &view, &scope).await?;
+    let names: Vec<_> = view.topics.keys().map(String::as_str).collect();
+    stock.warn_unmatched(("--topics", topics), items::TOPIC, &names);
+    Ok(stock.finish())
 }
 
 impl<'a> Stocktake<'a> {
@@ -104,6 +106,7 @@ impl<'a> Stocktake<'a> {
         stock.transactions(&copied).await;
         stock.acls().await;
         stock.quotas().await;
+        stock.users().await;
         Ok(stock)
     }
 
@@ -148,43 +151,6 @@ impl<'a> Stocktake<'a> {
         }
     }
 
-    async fn groups(&mut self, copied: &BTreeSet<&str>) -> Result<(), ClientError> {
-        let Source {
-            admin, settings, ..
-        } = self.source;
-        let groups = list_groups(admin).await?;
-        let ids: Vec<_> = groups.keys().map(String::as_str).collect();
-        self.warn_unmatched_in(&[INCLUDED_GROUPS, EXCLUDED_GROUPS], GROUP, &ids);
-        let (included, excluded): (Vec<_>, Vec<_>) = groups
-            .values()
-            .partition(|group| settings.includes_group(&group.group_id));
-        for group in excluded {
-            let reason = format!("by {INCLUDED_GROUPS} or {EXCLUDED_GROUPS}");
-            self.items.exclude(GROUP, &group.group_id, reason);
-        }
-        self.included_groups = included.len();
-        for groups in included.chunks(GROUPS_PER_STEP_MAX) {
-            for (id, offsets) in read_offsets(admin, groups, false).await? {
-                match offsets {
-                    Ok(offsets) if offsets.keys().any(|key| copied.contains(&*key.topic)) => {
-                        self.items.copy(GROUP, &id);
-                    }
-                    Ok(offsets) if offsets.is_empty() => {}
-                    Ok(_) => self.items.exclude(GROUP, &id, "it reads only other topics"),
-                    // Describe on the cluster lists groups whose offsets still cannot be read.
-                    Err(error) if error.code() == Some(ErrorCode::GroupAuthorizationFailed) => {
-                        let reason = format!(
-                            "the source does not grant Describe; grant it, or set {EXCLUDED_GROUPS}"
-                        );
-                        self.items.fail(GROUP, &id, reason);
-                    }
-                    Err(error) => return Err(error),
-                }
-            }
-        }
-        Ok(())
-    }
-
     async fn transactions(&mut self, copied: &BTreeSet<&str>) {
         const KIND: &str = "transaction outcome";
         if !is_seamless(&self.node.image()) {
@@ -205,6 +171,10 @@ impl<'a> Stocktake<'a> {
                 "the source cannot describe its transactions, so Flink cannot repeat its last commit here"
                     .to_owned(),
             ),
+            Ok(Visibility::Unlisted(topics)) => self.warnings.push(format!(
+                "the source lists no transactional id for the newest producers in {}; unless it has mirrored these records itself, grant Describe on the ids, or Flink cannot repeat its last commit here",
+                some_of(topics)
+            )),
             Ok(Visibility::Hidden(topics)) => {
                 for topic in topics {
                     let reason = format!(

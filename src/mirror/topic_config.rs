@@ -15,7 +15,7 @@ use crate::{MirrorError, Source};
 use milena_client::{ConfigEntry, ConfigResource, ConfigResourceType, ConfigSource};
 use milena_metadata::config_check::check_value;
 use milena_metadata::min_isr::MIN_ISR;
-use milena_metadata::{ConfigLayers, ConfigValues, EffectiveConfig, Image, ResourceKind};
+use milena_metadata::{ConfigLayers, EffectiveConfig, Image, ResourceKind};
 use milena_settings::config_key::ConfigTable;
 use milena_settings::key;
 use milena_wire::CollectTree as _;
@@ -208,23 +208,32 @@ impl CopiedConfig {
         value.and_then(|value| value.text.parse().ok()).unwrap_or(0)
     }
 
-    /// Returns the values that a topic must set to have this configuration.
-    pub(crate) fn changes(&self, node: &Node, image: &Image, topic: &str) -> ConfigValues {
+    /// Returns the values that a topic must set to have this configuration, and `None` for those
+    /// that it must delete.
+    pub(crate) fn changes(
+        &self,
+        node: &Node,
+        image: &Image,
+        topic: &str,
+    ) -> BTreeMap<String, Option<String>> {
         let tables = &node.parts.tables;
-        let layers = ConfigLayers::of_topic(image, tables, node.parts.broker, topic);
+        let defaults = ConfigLayers::of_broker(image, tables, node.parts.broker);
         let own = image.config(ResourceKind::Topic, topic);
-        let is_missing = |(name, value): &(&String, &Value)| {
-            if value.is_own || DELETION_KEYS.contains(&name.as_str()) {
-                return own.and_then(|own| own.get(*name)) != Some(&value.text);
-            }
-            tables.topic.get(name).is_some_and(|key| {
-                replaces_default(name, &value.text, layers.topic_value(key).value.as_deref())
-            })
+        let change = |(name, value): (&String, &Value)| {
+            let is_needed = value.is_own
+                || DELETION_KEYS.contains(&name.as_str())
+                || tables.topic.get(name).is_some_and(|key| {
+                    replaces_default(
+                        name,
+                        &value.text,
+                        defaults.topic_value(key).value.as_deref(),
+                    )
+                });
+            let wanted = is_needed.then_some(&value.text);
+            let current = own.and_then(|own| own.get(name));
+            (current != wanted).then(|| (name.clone(), wanted.cloned()))
         };
-        let missing = self.values.iter().filter(is_missing);
-        missing
-            .map(|(name, value)| (name.clone(), value.text.clone()))
-            .collect_tree()
+        self.values.iter().filter_map(change).collect_tree()
     }
 }
 

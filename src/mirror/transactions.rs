@@ -2,7 +2,7 @@
 //!
 //! A coordinator forgets the partitions of a finished transaction, so they are found through the
 //! producers of each partition. Invariant: no outcome is returned for a producer that has written to
-//! a partition whose records are not all copied.
+//! a partition whose records are not all copied, unless the login may not read that partition.
 
 #[cfg(test)]
 mod tests;
@@ -24,6 +24,8 @@ const WRITERS_MAX: usize = 200_000;
 const OUTCOMES_MAX: usize = TransactionOutcome::COUNT_MAX / 2;
 /// The topics whose transactional producers an inventory looks up.
 const SAMPLED_TOPICS_MAX: usize = 200;
+/// A transactional id that is described to learn whether the login may describe any.
+const UNUSED_ID: &str = "milena-mirror-permission-probe";
 
 /// The latest state of a transactional producer in any partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -57,8 +59,11 @@ pub(crate) enum Visibility {
     Complete,
     /// The source is older than Kafka 3.0.
     Unsupported,
-    /// These topics have transactional producers whose ids the source does not list.
-    Hidden(Vec<Arc<str>>),
+    /// These topics have transactional producers whose ids the login may not describe.
+    Hidden(BTreeSet<Arc<str>>),
+    /// The same, although it may describe other ids. A source that has mirrored these records has no
+    /// ids for them.
+    Unlisted(BTreeSet<Arc<str>>),
 }
 
 /// Whether a retry cannot succeed, because the source lacks the request or denies it.
@@ -112,35 +117,72 @@ async fn list(
     Ok(brokers.collect::<Result<Vec<_>, _>>()?.concat())
 }
 
-/// Looks up the newest transactional producer in the first partition of each topic.
+/// Compares the transactional producers of these partitions with the ids that the source lists. If
+/// the login may describe an arbitrary id, only the newest producer of a few partitions is compared.
 pub(crate) async fn visibility(
     admin: &Admin,
     partitions: &[TopicPartition],
 ) -> Result<Visibility, ClientError> {
-    let first = partitions.iter().filter(|key| key.partition == 0);
-    let first: Vec<_> = first.take(SAMPLED_TOPICS_MAX).cloned().collect();
-    let mut newest = BTreeMap::new();
-    let mut keep_newest = |key: &TopicPartition, mut producers: Vec<ProducerState>| {
+    let result = async {
+        let is_restricted = !may_describe_any_id(admin).await?;
+        let topics = unlisted_producers(admin, partitions, is_restricted).await?;
+        Ok(match (topics.is_empty(), is_restricted) {
+            (true, _) => Visibility::Complete,
+            (false, true) => Visibility::Hidden(topics),
+            (false, false) => Visibility::Unlisted(topics),
+        })
+    };
+    match result.await {
+        Err(error) if is_unsupported(&error) => Ok(Visibility::Unsupported),
+        result => result,
+    }
+}
+
+async fn may_describe_any_id(admin: &Admin) -> Result<bool, ClientError> {
+    let described = admin
+        .describe_transactions(vec![UNUSED_ID.to_owned()])
+        .await;
+    match described.and_then(|mut each| each.remove(UNUSED_ID).transpose()) {
+        Err(error) if is_unsupported(&error) => Err(error),
+        Err(error) if is_refusal(&error) => Ok(false),
+        Err(error) if error.code() != Some(ErrorCode::TransactionalIdNotFound) => Err(error),
+        _ => Ok(true),
+    }
+}
+
+/// Returns the topics that have a transactional producer whose id the source does not list.
+async fn unlisted_producers(
+    admin: &Admin,
+    partitions: &[TopicPartition],
+    checks_all: bool,
+) -> Result<BTreeSet<Arc<str>>, ClientError> {
+    let mut partitions = partitions.to_vec();
+    if !checks_all {
+        partitions.retain(|key| key.partition == 0);
+        partitions.truncate(SAMPLED_TOPICS_MAX);
+    }
+    let mut topics = BTreeMap::new();
+    let mut add = |key: &TopicPartition, mut producers: Vec<ProducerState>| {
         producers.retain(|producer| Writer::of(producer).is_some());
-        let producer = producers
-            .iter()
-            .max_by_key(|producer| producer.last_timestamp);
-        newest.extend(producer.map(|producer| (Arc::clone(&key.topic), producer.producer_id)));
+        producers.sort_by_key(|producer| Reverse(producer.last_timestamp));
+        let room = if checks_all {
+            WRITERS_MAX - topics.len()
+        } else {
+            1
+        };
+        for producer in producers.iter().take(room) {
+            topics.insert(producer.producer_id, Arc::clone(&key.topic));
+        }
     };
-    let listed = match visit_producers(admin, &first, &mut keep_newest).await {
-        Ok(()) => list(admin, newest.values().copied().collect()).await,
-        Err(error) => Err(error),
-    };
-    let listed = match listed {
-        Err(error) if is_unsupported(&error) => return Ok(Visibility::Unsupported),
-        Err(error) if is_refusal(&error) => Vec::new(),
+    visit_producers(admin, &partitions, &mut add).await?;
+    let listed = match list(admin, topics.keys().copied().collect()).await {
+        Err(error) if is_refusal(&error) && !is_unsupported(&error) => Vec::new(),
         listed => listed?,
     };
-    newest.retain(|_, id| listed.iter().all(|listing| listing.producer_id != *id));
-    if newest.is_empty() {
-        return Ok(Visibility::Complete);
+    for listing in listed {
+        topics.remove(&listing.producer_id);
     }
-    Ok(Visibility::Hidden(newest.into_keys().collect()))
+    Ok(topics.into_values().collect_tree())
 }
 
 /// Returns the outcomes of the producers that have written to the `promoted` partitions, which are

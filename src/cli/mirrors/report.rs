@@ -281,7 +281,7 @@ pub(super) fn promotion(mirror: &MirrorStatus) -> String {
         return "The mirror has no such topic, and will copy none.".to_owned();
     }
     if contacts.is_empty() {
-        lines.push("They contain all records of the source.".to_owned());
+        lines.push("They contain all records of the source up to their promotion.".to_owned());
     } else if let Some(time) = contacts.into_iter().flatten().min() {
         let time = or_unknown(chrono::DateTime::from_timestamp_millis(time.0));
         lines.push(format!(

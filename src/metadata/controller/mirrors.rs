@@ -21,7 +21,7 @@ use super::requests::{NewPartitions, NewTopic};
 use super::{PARTITIONS_PER_REQUEST_MAX, Planner};
 use crate::mirrors::{
     Mirror, MirrorTopic, RegistryHold, Selection, TransactionOutcome, pattern, require_mirrors,
-    require_seamless,
+    require_seamless, split_exclusion,
 };
 use crate::schema_ids::{self, ELECTION_GAP};
 use crate::topic_policy::NameRule;
@@ -141,6 +141,7 @@ impl Planner<'_, '_> {
                 properties,
             } => {
                 self.admit_mirror(name)?;
+                self.forget_outcomes();
                 mirror.source_cluster_id = source_cluster_id;
                 mirror.properties = properties;
             }
@@ -199,6 +200,15 @@ impl Planner<'_, '_> {
             self.write(MetadataRecord::TransactionOutcomes { outcomes });
         }
         Ok(())
+    }
+
+    /// Called when a source's producers may have continued since their outcomes were kept. One that
+    /// has kept its epoch would get a later transaction confirmed, whatever became of that.
+    fn forget_outcomes(&mut self) {
+        if !self.image().mirrors.outcomes.is_empty() {
+            let outcomes = Vec::new();
+            self.write(MetadataRecord::TransactionOutcomes { outcomes });
+        }
     }
 
     /// Rejects a change of a topic that only its mirror may make.
@@ -336,7 +346,12 @@ impl Planner<'_, '_> {
                 exclude.as_deref().map(pattern).transpose()?;
                 self.hold_registry(name, mirror)?;
                 mirror.add_rule(topics, true);
-                exclude.iter().for_each(|it| mirror.add_rule(it, false));
+                for list in exclude
+                    .iter()
+                    .flat_map(|list| split_exclusion(self.image(), name, list))
+                {
+                    mirror.add_rule(&list, false);
+                }
                 return Ok(results);
             }
             Action::Stop => {
@@ -347,6 +362,7 @@ impl Planner<'_, '_> {
                     self.write(schema_ids::record(total));
                 }
                 for topic in &matching {
+                    self.forget_outcomes();
                     self.set_mode(topic, TopicMode::Promoting);
                     self.seal(topic, |_| None);
                 }
@@ -453,7 +469,12 @@ impl Planner<'_, '_> {
             } else {
                 TopicMode::Mirroring
             };
-            self.create_mirror_topic((name, mode), new, &name_rule, now)
+            let is_copied_again = selection.was_excluded(topic);
+            self.create_mirror_topic((name, mode), new, &name_rule, now)?;
+            if is_copied_again {
+                self.forget_outcomes();
+            }
+            Ok(())
         };
         Ok(topics.into_iter().map(follow).collect())
     }

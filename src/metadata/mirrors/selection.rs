@@ -74,16 +74,24 @@ impl Selection {
         let rules = image.mirrors.by_name.get(mirror);
         let mut selection = Selection::new(rules.map_or(&[], |mirror| &mirror.rules))?;
         for rule in selection.0.iter_mut().filter(|rule| !rule.includes) {
-            rule.is_promotion = image.mirror_topics(mirror).any(|(topic, origin)| {
-                matches!(origin.mode, TopicMode::Promoting | TopicMode::Promoted)
-                    && rule.pattern.matches(&topic.name)
-            });
+            rule.is_promotion = covers_promoted(image, mirror, &rule.pattern);
         }
         Ok(selection)
     }
 
     pub fn includes(&self, topic: &str) -> bool {
         self.choose(topic) == Choice::Selected
+    }
+
+    /// Whether an exclusion or a promotion matches the topic, even if a later rule selects it.
+    pub fn was_excluded(&self, topic: &str) -> bool {
+        let mut exclusions = self.0.iter().filter(|rule| !rule.includes);
+        exclusions.any(|rule| rule.pattern.matches(topic))
+    }
+
+    /// Whether the rule at this position is the exclusion that a promotion has added.
+    pub fn is_promotion(&self, position: usize) -> bool {
+        self.0.get(position).is_some_and(|rule| rule.is_promotion)
     }
 
     pub fn choose(&self, topic: &str) -> Choice {
@@ -115,6 +123,27 @@ impl Selection {
         }
         otherwise
     }
+}
+
+fn covers_promoted(image: &Image, mirror: &str, pattern: &TopicPattern) -> bool {
+    image.mirror_topics(mirror).any(|(topic, origin)| {
+        matches!(origin.mode, TopicMode::Promoting | TopicMode::Promoted)
+            && pattern.matches(&topic.name)
+    })
+}
+
+/// Returns the rules for a requested exclusion. Its items that cover promoted topics get a rule of
+/// their own, so that the others are not taken for a promotion.
+pub(crate) fn split_exclusion(image: &Image, mirror: &str, list: &str) -> Vec<String> {
+    let is_promoted =
+        |item: &&str| pattern(item).is_ok_and(|item| covers_promoted(image, mirror, &item));
+    let (promoted, others): (Vec<_>, Vec<_>) = name_list::alternatives(list)
+        .into_iter()
+        .partition(is_promoted);
+    if promoted.is_empty() || others.is_empty() {
+        return vec![list.to_owned()];
+    }
+    vec![promoted.join(","), others.join(",")]
 }
 
 /// Compiles a pattern of topics, or a list of them.

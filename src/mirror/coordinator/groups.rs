@@ -13,7 +13,10 @@ use crate::MirrorError;
 use crate::node::some_of;
 use crate::source::{Bound, Offsets, known_bounds};
 use crate::status::Note;
-use milena_client::{Admin, ClientError, Each, GroupFilter, GroupListing, OffsetAndMetadata};
+use milena_client::{
+    Admin, ClientError, Each, GroupFilter, GroupListing, OffsetAndMetadata,
+    SharePartitionOffsetInfo,
+};
 use milena_metadata::controller::MirrorChange;
 use milena_wire::CollectTree as _;
 use milena_wire::model::{Offset, TopicPartition, shown};
@@ -89,17 +92,37 @@ pub(crate) async fn read_offsets(
         admin.list_consumer_group_offsets(ids(false)).await?
     };
     if groups.iter().any(|it| is_share_group(it)) {
-        for (group, found) in admin.list_share_group_offsets(ids(true)).await? {
-            let starts = found.map(|found| {
-                let starts = found.into_iter();
-                starts
-                    .filter_map(|(key, it)| Some((key, it.start_offset?.into())))
-                    .collect_tree()
-            });
-            offsets.insert(group, starts);
-        }
+        offsets.extend(read_share_offsets(admin, ids(true)).await?);
     }
     Ok(offsets)
+}
+
+/// Returns the start offsets of share groups. Kafka's stays before the last batch that was
+/// acknowledged, so a partition without lag gets an end offset that was read before that lag.
+async fn read_share_offsets(
+    admin: &Admin,
+    groups: Vec<String>,
+) -> Result<Each<String, Commits>, ClientError> {
+    let mut found = admin.list_share_group_offsets(groups.clone()).await?;
+    let partitions = found.values().flatten().flatten();
+    let finished = partitions.filter(|(_, info)| info.lag == Some(0));
+    let finished: BTreeSet<_> = finished.map(|(key, _)| key.clone()).collect_tree();
+    let mut ends = Offsets::new();
+    if !finished.is_empty() {
+        (ends, _) = known_bounds(admin, &Vec::from_iter(finished), Bound::End).await;
+        found = admin.list_share_group_offsets(groups).await?;
+    }
+    let start = |(key, info): (TopicPartition, SharePartitionOffsetInfo)| {
+        let end = ends.get(&key).copied().filter(|_| info.lag == Some(0));
+        let start = info.start_offset?;
+        Some((key, end.map_or(start, |end| end.max(start)).into()))
+    };
+    let starts =
+        |partitions: BTreeMap<_, _>| partitions.into_iter().filter_map(start).collect_tree();
+    let groups = found.into_iter();
+    Ok(groups
+        .map(|(group, result)| (group, result.map(starts)))
+        .collect_tree())
 }
 
 impl Position {

@@ -116,10 +116,7 @@ impl Coordinator {
                         partitions: i32::try_from(topic.leaders.len()).unwrap_or(i32::MAX),
                         replication_factor: replication_factor(node, &image, &self.source, topic),
                         assignments: Vec::new(),
-                        configs: changes
-                            .iter()
-                            .map(|(key, value)| (key.clone(), Some(value.clone())))
-                            .collect(),
+                        configs: changes.clone().into_iter().collect(),
                     },
                     source_id: origin.map_or(topic.id, |it| it.source_id),
                     source_epoch: topic
@@ -131,9 +128,9 @@ impl Coordinator {
                 });
             }
             if local.is_some_and(|it| image.is_mirrored(&it.id)) && !changes.is_empty() {
-                let operations = changes
-                    .into_iter()
-                    .map(|(key, value)| (key, AlterConfigOp::Set(value)));
+                let operations = changes.into_iter().map(|(key, value)| {
+                    (key, value.map_or(AlterConfigOp::Delete, AlterConfigOp::Set))
+                });
                 alterations.insert(
                     ConfigResource::new(ConfigResourceType::Topic, name),
                     operations.collect_tree(),

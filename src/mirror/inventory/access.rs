@@ -1,4 +1,4 @@
-//! The part of an inventory that covers ACLs and quotas. A source need not show them.
+//! The part of an inventory that covers ACLs, quotas and users. A source need not show them.
 
 use std::collections::BTreeSet;
 
@@ -63,6 +63,27 @@ impl Stocktake<'_> {
                 let name = format!("{key} of {}", entity_name(&entity));
                 self.add_optional(switch, &name, exists);
             }
+        }
+    }
+
+    /// Names the SCRAM users that do not exist here. They are only a warning, because the source's
+    /// brokers and the mirror itself have users that need not move.
+    pub(super) async fn users(&mut self) {
+        let users = self
+            .source
+            .admin
+            .describe_user_scram_credentials(Vec::new());
+        let Ok(mut missing) = users.await else { return };
+        if !missing.is_empty() {
+            let local = self.node.admin.describe_user_scram_credentials(Vec::new());
+            let local = local.await.unwrap_or_default();
+            missing.retain(|user, _| !local.contains_key(user));
+        }
+        if !missing.is_empty() {
+            self.warnings.push(format!(
+                "passwords cannot be copied, so create the SCRAM users that applications need: {}",
+                some_of(missing.keys())
+            ));
         }
     }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::items::TOPIC;
-use super::{Scope, Stocktake, set_of};
+use super::{SETTING, Scope, Stocktake, set_of};
 use crate::MirrorError;
 use crate::settings::{EXCLUDED_KEYS, EXCLUDED_TOPICS, SKIPS_DELETED, TOPIC_CONFIG};
 use crate::source::SourceTopic;
@@ -18,13 +18,11 @@ use milena_security::acl::AclOperation;
 use milena_wire::model::mirror::REGISTRY_URL;
 use milena_wire::model::shown;
 
-const SETTING: &str = "setting";
-
 pub(crate) const NAME_TAKEN: &str =
     "this cluster has another topic of that name; delete that one, or use --exclude";
 pub(crate) const NO_READ: &str = "the source does not grant Read";
-pub(crate) const ENDED: &str = "the source has it since the promotion; stop its producers, and copy it with --start and --promote, or add it to mirror.topics.exclude";
-const RESERVED: &str = "only a pattern that starts with an underscore selects it; name it in --start --topics, or add it to mirror.topics.exclude";
+pub(crate) const ENDED: &str = "the source has it since the promotion; stop its producers, and name it in --start and --promote, or add it to mirror.topics.exclude with --alter";
+const RESERVED: &str = "only a pattern that starts with an underscore selects it; name it in --start --topics, or add it to mirror.topics.exclude with --alter";
 
 impl<'a> Stocktake<'a> {
     /// Returns the topics that are copied.
@@ -34,9 +32,10 @@ impl<'a> Stocktake<'a> {
     ) -> Result<BTreeSet<&'a str>, MirrorError> {
         let image = self.node.image();
         let names: Vec<&str> = self.view.topics.keys().map(String::as_str).collect();
-        for (list, includes) in scope.rules {
+        for (position, (list, includes)) in scope.rules.iter().enumerate() {
             let option = if *includes { "--topics" } else { "--exclude" };
-            let is_promotion = !includes && scope.rules.contains(&(list.clone(), true));
+            let is_promotion = scope.selection.is_promotion(position)
+                || !includes && scope.rules.contains(&(list.clone(), true));
             if !is_promotion {
                 self.warn_unmatched((option, list), TOPIC, &names);
             }
@@ -92,7 +91,7 @@ impl<'a> Stocktake<'a> {
             (Some(_), _) => items.leave(TOPIC, name, "it was recreated in the source"),
             (None, Choice::Internal) => {
                 let reason = format!(
-                    "the source has a schema registry, whose schemas are not copied; set {REGISTRY_URL}, or add the topic to {EXCLUDED_TOPICS}"
+                    "the source has a schema registry, whose schemas are not copied; set {REGISTRY_URL}, or add the topic to {EXCLUDED_TOPICS}, with --alter"
                 );
                 items.leave(TOPIC, name, reason);
             }
@@ -150,7 +149,7 @@ impl<'a> Stocktake<'a> {
 
     fn leave_setting(&mut self, item: &str, key: &str, cause: &str) {
         let key = shown(key).up_to(100);
-        let reason = format!("{cause}; to accept that, add {key} to {EXCLUDED_KEYS}");
+        let reason = format!("{cause}; to accept that, add {key} to {EXCLUDED_KEYS} with --alter");
         self.items.leave(SETTING, item, reason);
     }
 }

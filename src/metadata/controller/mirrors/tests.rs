@@ -166,6 +166,43 @@ fn the_newest_outcomes_are_kept_up_to_the_limit() {
 }
 
 #[test]
+fn a_failover_or_a_new_copy_forgets_the_outcomes_but_a_new_topic_does_not() {
+    let keeps_outcomes = |step: &dyn Fn(&mut Cluster)| {
+        let mut cluster = mirroring();
+        let outcome = TransactionOutcome {
+            id_checksum: 0,
+            producer_id: 1,
+            producer_epoch: 0,
+            committed_epoch: Some(0),
+        };
+        change(&mut cluster, MirrorChange::KeepOutcomes(vec![outcome])).unwrap();
+        step(&mut cluster);
+        !cluster.image().mirrors.outcomes.is_empty()
+    };
+    assert!(keeps_outcomes(&|cluster| follow(cluster, "new").unwrap()));
+    assert!(!keeps_outcomes(&|cluster| apply(cluster, Action::Stop)));
+    assert!(!keeps_outcomes(&|cluster| {
+        for exclude in [Some("again".to_owned()), None] {
+            apply(cluster, Action::Start { exclude });
+        }
+        follow(cluster, "again").unwrap();
+    }));
+}
+
+#[test]
+fn an_exclusion_that_also_names_a_promoted_topic_is_no_promotion() {
+    let mut cluster = mirroring();
+    apply(&mut cluster, Action::Stop);
+    let exclude = Some("letters,salaries".to_owned());
+    apply(&mut cluster, Action::Start { exclude });
+    let selection = Selection::of_mirror(cluster.image(), "old").unwrap();
+    assert_eq!(
+        selection.choose("salaries"),
+        crate::mirrors::Choice::Excluded
+    );
+}
+
+#[test]
 fn a_snapshot_keeps_mirrors_and_a_quorum_recovery_pauses_them() {
     let cluster = mirroring();
     let replayed = |records: Vec<MetadataRecord>| {

@@ -57,7 +57,8 @@ class Debezium:
             "schema.history.internal.kafka.query.timeout.ms": 60_000,
             "topic.creation.default.partitions": 1, "topic.creation.default.replication.factor": -1,
             "exactly.once.support": "required", "openlineage.integration.enabled": "false"}
-        eventually("the worker accepts the connector", lambda: register(self.rest_port, json.dumps(connector).encode()), program=self.worker)
+        eventually("the worker accepts the connector", lambda: register(self.rest_port, json.dumps(connector).encode()),
+                   program=self.worker)
 
     def stop(self) -> None:
         self.worker.stop()

@@ -198,10 +198,12 @@ pathlib.Path("bin").mkdir()
 pathlib.Path("bin/milena").symlink_to(harness.milena_binary().resolve())
 os.environ.update(PATH=f"{pathlib.Path('bin').resolve()}:{os.environ['PATH']}", KAFKA=old.brokers, REGISTRY=registry_of(old_registry),
                   MILENA_BOOTSTRAP_SERVER=new.brokers, SPARK_LOCAL_IP="127.0.0.1", SPARK_LOCAL_HOSTNAME="localhost")
-for name, partitions in (("purchases", 2), ("orders", 2), ("invoices", 1), ("payments", 1), ("words", 2), ("totals", 2), ("word-counts", 1)):
+for name, partitions in (("purchases", 2), ("orders", 2), ("invoices", 1), ("payments", 1), ("words", 2), ("totals", 2),
+                         ("word-counts", 1)):
     old.create(name, partitions)
 old.create("addresses", 1, {"cleanup.policy": "compact", "segment.ms": "2000", "min.cleanable.dirty.ratio": "0.01"})
-old.create("clicks", CLICK_PARTITIONS, {"internal.segment.bytes": str(CLICK_SEGMENT_BYTES), "retention.bytes": str(2 * CLICK_SEGMENT_BYTES)})
+old.create("clicks", CLICK_PARTITIONS, {"internal.segment.bytes": str(CLICK_SEGMENT_BYTES),
+                                        "retention.bytes": str(2 * CLICK_SEGMENT_BYTES)})
 # The purchases' schema does not get the first id, which a new registry would issue.
 AvroSerializer(SchemaRegistryClient({"url": registry_of(old_registry)}), '"long"')(1, SerializationContext("other", MessageField.VALUE))
 producers = [shop(old, registry_of(old_registry)), bank(old)]
@@ -222,7 +224,8 @@ with check("the [migration guide](../guides/migration.md) copies a topic at its 
     has(shell(CREATE), "Source cluster", "Created mirror old")
     throttle(5 * 10 * CLICKS_PER_STEP * CLICK_BYTES // len(new_nodes.nodes))
     has(shell(START), "Started mirror old")
-    eventually("retention overtakes a partition", lambda: any("has overtaken the first copy" in it.log.read_text() for it in new_nodes.nodes))
+    eventually("retention overtakes a partition",
+               lambda: any("has overtaken the first copy" in node.log.read_text() for node in new_nodes.nodes))
     throttle(0)
     eventually("all topics are mirroring", lambda: f"\t{TOPICS} mirroring\t" in shell(LIST))
 

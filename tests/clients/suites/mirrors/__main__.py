@@ -51,12 +51,12 @@ def write(servers: str, topic: str, values: list[bytes], key: bytes | None = Non
     return errors
 
 
-def begin(servers: str, topic: str, value: bytes, key: bytes | None = None) -> Producer:
+def begin(servers: str, topic: str, value: bytes, key: bytes | None = None, partition: int = 0) -> Producer:
     """Return a producer whose open transaction has written one record."""
     producer = Producer({"bootstrap.servers": servers, "transactional.id": topic, "log_level": 0})
     producer.init_transactions(60)
     producer.begin_transaction()
-    producer.produce(topic, value, key, partition=0)
+    producer.produce(topic, value, key, partition=partition)
     producer.flush(60)
     return producer
 
@@ -202,14 +202,35 @@ with check("as in Confluent Cloud: PLAIN over TLS, no permission on the cluster,
     end("quota")
 
 with check("transactional ids that the source hides are left behind until it shows them"):
-    create_topic(secured.bootstrap, "shared-ledger")
-    begin(secured.bootstrap, "shared-ledger", b"entry").commit_transaction(60)
+    create_topic(secured.bootstrap, "shared-ledger", "--partitions", 2)
+    begin(secured.bootstrap, "shared-ledger", b"entry", partition=1).commit_transaction(60)
     options = config("ledger", secured.advertised["SASL"], plain)
     start(options, "shared-ledger")
     has(mirrors("--verify", *options, status=1), "left behind", "in shared-ledger", "grant Describe")
     allow("--operation", "Describe", "--transactional-id", "*")
     wait_until("equal clusters", lambda: "The clusters are equal" in mirrors("--verify", *options, status=None))
     end("ledger")
+
+with check("a drained share group receives nothing again, its settings are named, and a removed topic setting is removed here"):
+    old = secured.bootstrap
+    create_topic(old, "tasks", "--config", "unclean.leader.election.enable=true")
+    earliest = ["configs", "--alter", "--group", "workers", "--add-config", "share.auto.offset.reset=earliest"]
+    harness.milena(*earliest, "-b", old)
+    write(old, "tasks", [b"done"] * 100)
+    work = ["share-consume", "--topic", "tasks", "--group", "workers"]
+    equal(harness.milena(*work, "-b", old, "--max-messages", 100).stdout, "done\n" * 100, "the tasks in the source")
+    options = config("tasks", old, {"mirror.acls.enable": "false", "mirror.quotas.enable": "false"})
+    start(options, "tasks")
+    has(settings_of("tasks"), "unclean.leader.election.enable=true")
+    harness.milena("configs", "-b", old, "--alter", "--topic", "tasks", "--delete-config", "unclean.leader.election.enable")
+    wait_until("the setting is removed", lambda: "unclean.leader.election.enable=true" not in settings_of("tasks"), seconds=30)
+    has(mirrors("--promote", *options[:2], "--topics", "tasks,typo"), "share.auto.offset.reset of the group workers",
+        "typo in --topics matches no topic", "SCRAM users that applications need: reader")
+    harness.milena(*earliest, "-b", BOOTSTRAP)
+    has(mirrors("--verify", *options), "The clusters are equal")
+    write(BOOTSTRAP, "tasks", [b"new"])
+    equal(harness.milena(*work, "-b", BOOTSTRAP, "--max-messages", 1).stdout, "new\n", "the first task here")
+    mirrors("--delete", *options[:2])
 
 with check("lists select topics and groups, and each command and the console name what is left behind"):
     for topic in "orders", "jobs", "salaries", "__heartbeat":

@@ -50,8 +50,8 @@ fn each_topic_group_and_setting_is_copied_excluded_or_left_behind() {
         pair.start_topics(".*,_confluent-ksql.*", Some("jobs,salaries,wages"))
             .await;
         expect![[r#"
-            left behind: 1 topic (__heartbeats): only a pattern that starts with an underscore selects it; name it in --start --topics, or add it to mirror.topics.exclude
-            left behind: 1 setting (min.insync.replicas of letters): writes need 3 replicas there, and have 2 here; to accept that, add min.insync.replicas to mirror.topic.properties.exclude
+            left behind: 1 topic (__heartbeats): only a pattern that starts with an underscore selects it; name it in --start --topics, or add it to mirror.topics.exclude with --alter
+            left behind: 1 setting (min.insync.replicas of letters): writes need 3 replicas there, and have 2 here; to accept that, add min.insync.replicas to mirror.topic.properties.exclude with --alter
             excluded: 2 topics (jobs, salaries): by --exclude
             excluded: 1 group (tests): by mirror.groups.include or mirror.groups.exclude
             copied: 2 topics (_confluent-ksql-1, letters)
@@ -86,7 +86,7 @@ fn a_topic_that_the_source_gains_after_the_promotion_is_left_behind() {
 
         pair.old.create(NewTopic::new("forgotten")).await;
         expect![[r#"
-            left behind: 1 topic (forgotten): the source has it since the promotion; stop its producers, and copy it with --start and --promote, or add it to mirror.topics.exclude
+            left behind: 1 topic (forgotten): the source has it since the promotion; stop its producers, and name it in --start and --promote, or add it to mirror.topics.exclude with --alter
             excluded: 1 topic (jobs): by --exclude
             copied: 1 topic (letters)
         "#]].assert_eq(&inventory(&pair).await);
