@@ -2,15 +2,16 @@
 //!
 //! [`serve`] accepts connections, reads each request completely and writes the response that the
 //! [`Site`] returns. Invariants: the request size, the time for a request and its response, and the
-//! number of connections are limited. A streamed body is produced no faster than the client reads
-//! it.
+//! number of connections are limited. At that limit, a new connection waits while the oldest ones
+//! close, each after its current response. A streamed body is produced no faster than the client
+//! reads it.
 
 use std::cell::Cell;
 use std::convert::Infallible;
 use std::future::poll_fn;
 use std::io;
 use std::net::IpAddr;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -23,18 +24,16 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 pub use hyper::{Method, StatusCode, Uri, header};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
+use tokio::sync::{Notify, Semaphore, SemaphorePermit, mpsc};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::LocalBoxFuture;
-use super::listener::{Accepted, Listener};
-use super::quota::{ConnectionQuota, QuotaLimits};
+use super::listener::{AcceptedStream, Listener};
 use super::shutdown::Shutdown;
 use super::tls::TlsAcceptor;
 use super::transport::Transport;
 use milena_security::Principal;
-use milena_telemetry::connection_metrics::ConnectionMetrics;
 use milena_telemetry::warnings::RateLimitedWarnings;
 
 /// The timeout for the TLS handshake, and by default for each request head.
@@ -43,6 +42,12 @@ const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long remaining input is drained before closing, so that the client receives the response.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long a client has to send its request before it must make room for another.
+const REQUEST_GRACE: Duration = Duration::from_millis(500);
+/// How long a full server waits for one connection to close before it asks the next.
+const EVICTION_INTERVAL: Duration = Duration::from_millis(2);
+/// The length of the kernel's queue, in which further connections wait.
+pub const BACKLOG: u32 = 1024;
 /// The limit of hyper's read and write buffers.
 const BUFFER_BYTES_MAX: usize = 128 << 10;
 /// A body up to this size is limited only by the number of connections.
@@ -63,9 +68,8 @@ pub struct ServerOptions {
     pub body_memory_bytes: usize,
     /// The timeout for each request head. It also closes idle connections.
     pub head_timeout: Duration,
-    /// Further connections are closed.
+    /// There is no limit per address, because all users behind a proxy share one.
     pub connections_max: usize,
-    pub connections_per_address_max: usize,
     /// The maximum duration of a response with a [`Body::Stream`].
     pub stream_timeout: Duration,
     /// Whether a connection serves several requests. If so, a client that closes its sending side
@@ -82,7 +86,6 @@ impl Default for ServerOptions {
             body_memory_bytes: 16 << 20,
             head_timeout: HEAD_TIMEOUT,
             connections_max: 64,
-            connections_per_address_max: 16,
             stream_timeout: RESPONSE_TIMEOUT,
             keep_alive: false,
             tls: None,
@@ -163,86 +166,166 @@ pub async fn serve(
     options: ServerOptions,
     shutdown: Shutdown,
 ) {
-    let limits = QuotaLimits {
-        total: usize::MAX,
-        per_address: options.connections_per_address_max,
-        overrides: Default::default(),
-    };
-    // HTTP connections are not counted in the metrics of Kafka connections.
-    let quota = ConnectionQuota::new(limits, ConnectionMetrics::default());
-    let warnings = RateLimitedWarnings::new("milena::net", Duration::from_secs(60));
+    let server = Rc::new(Server {
+        site,
+        body_memory: Semaphore::new(options.body_memory_bytes.max(options.body_bytes_max)),
+        options,
+        eviction: Notify::new(),
+    });
     let mut connections = JoinSet::new();
-    let memory = Rc::new(Semaphore::new(
-        options.body_memory_bytes.max(options.body_bytes_max),
-    ));
-    let start = |accepted: Accepted| {
-        while connections.try_join_next().is_some() {}
-        if quota.open() > options.connections_max {
-            return;
-        }
-        let site = Rc::clone(&site);
-        let options = options.clone();
-        let memory = Rc::clone(&memory);
-        connections.spawn_local(async move {
-            if let Err(error) = serve_connection(accepted, &*site, &options, &memory).await {
-                log::debug!("HTTP connection ended: {error}");
-            }
-        });
-    };
-    listener
-        .run(quota.clone(), shutdown, Arc::new(warnings), start)
-        .await;
+    tokio::select! {
+        biased;
+        () = shutdown.begun() => {}
+        never = server.accept(listener, &mut connections) => match never {},
+    }
     connections.shutdown().await;
 }
 
-async fn serve_connection(
-    accepted: Accepted,
-    site: &dyn Site,
-    options: &ServerOptions,
-    body_memory: &Semaphore,
-) -> io::Result<()> {
-    let Accepted { stream, peer, slot } = accepted;
-    let mut transport = stream.into_transport()?;
-    let mut extensions = hyper::http::Extensions::new();
-    if let Some(tls) = &options.tls {
-        let handshake = timeout(HEAD_TIMEOUT, tls.handshake(transport)).await?;
-        let principal;
-        (transport, principal) = handshake.map_err(io::Error::other)?;
-        extensions.insert::<Principal>(principal);
-    }
-    let extensions = &extensions;
-    let deadline = &Cell::new(Instant::now() + RESPONSE_TIMEOUT);
-    let service = service_fn(move |mut request: hyper::Request<Incoming>| async move {
-        deadline.set(Instant::now() + RESPONSE_TIMEOUT);
-        request.extensions_mut().extend(extensions.clone());
-        let response = match read_body(request, options.body_bytes_max, body_memory).await? {
-            Some((request, _memory)) => site.respond(request, peer.ip()).await,
-            None => site.too_large(options.body_bytes_max),
-        };
-        if matches!(response.body(), Body::Stream(_)) {
-            deadline.set(Instant::now() + options.stream_timeout);
+/// The state that the connections of one port share.
+struct Server {
+    site: Rc<dyn Site>,
+    options: ServerOptions,
+    body_memory: Semaphore,
+    /// Asks one connection to close, the oldest first.
+    eviction: Notify,
+}
+
+impl Server {
+    async fn accept(
+        self: Rc<Self>,
+        mut listener: Listener,
+        connections: &mut JoinSet<()>,
+    ) -> Infallible {
+        let warnings = RateLimitedWarnings::new("milena::net", Duration::from_secs(60));
+        let limit = self.options.connections_max.max(1);
+        loop {
+            let Some((stream, peer)) = listener.next_stream(&warnings).await else {
+                continue;
+            };
+            while connections.try_join_next().is_some() {}
+            if connections.len() >= limit {
+                warnings.warn(format_args!(
+                    "the HTTP server on {} has reached its limit of {limit} connections; new ones wait, and idle ones are closed",
+                    listener.address()
+                ));
+            }
+            while connections.len() >= limit {
+                self.eviction.notify_one();
+                let _ = timeout(EVICTION_INTERVAL, connections.join_next()).await;
+            }
+            let server = Rc::clone(&self);
+            connections.spawn_local(async move {
+                if let Err(error) = server.serve_connection(stream, peer.ip()).await {
+                    log::debug!("HTTP connection ended: {error}");
+                }
+            });
         }
-        io::Result::Ok(response)
-    });
-    let connection = http1::Builder::new()
-        .timer(TokioTimer::new())
-        .header_read_timeout(options.head_timeout)
-        .max_header_size(options.head_bytes_max)
-        .max_buf_size(BUFFER_BYTES_MAX)
-        .keep_alive(options.keep_alive)
-        .half_close(!options.keep_alive)
-        .title_case_headers(true)
-        // The date would come from the system's clock, even in the simulation.
-        .auto_date_header(false)
-        .serve_connection(TokioIo::new(&mut transport), service);
-    let result = tokio::select! {
-        biased;
-        () = expired(deadline) => return Err(io::ErrorKind::TimedOut.into()),
-        result = connection => result,
-    };
-    let _ = timeout(DRAIN_TIMEOUT, drain(&mut transport)).await;
-    drop(slot);
-    result.map_err(io::Error::other)
+    }
+
+    /// Completes when a new connection needs the place of the caller's.
+    async fn evicted(&self) {
+        sleep(REQUEST_GRACE).await;
+        self.eviction.notified().await;
+    }
+
+    async fn serve_connection(&self, stream: AcceptedStream, peer: IpAddr) -> io::Result<()> {
+        let options = &self.options;
+        let mut transport = stream.into_transport()?;
+        let mut extensions = hyper::http::Extensions::new();
+        if let Some(tls) = &options.tls {
+            let handshake = timeout(HEAD_TIMEOUT, tls.handshake(transport)).await?;
+            let principal;
+            (transport, principal) = handshake.map_err(io::Error::other)?;
+            extensions.insert::<Principal>(principal);
+        }
+        let extensions = &extensions;
+        let deadline = &Cell::new(Instant::now() + RESPONSE_TIMEOUT);
+        let service = service_fn(move |mut request: hyper::Request<Incoming>| async move {
+            deadline.set(Instant::now() + RESPONSE_TIMEOUT);
+            request.extensions_mut().extend(extensions.clone());
+            let response = match self.read_body(request).await? {
+                Some((request, _memory)) => self.site.respond(request, peer).await,
+                None => self.site.too_large(options.body_bytes_max),
+            };
+            if matches!(response.body(), Body::Stream(_)) {
+                deadline.set(Instant::now() + options.stream_timeout);
+            }
+            io::Result::Ok(response)
+        });
+        let mut is_evicted = false;
+        let served = async {
+            let io = TokioIo::new(&mut transport);
+            let mut connection = pin!(options.builder().serve_connection(io, service));
+            tokio::select! {
+                biased;
+                result = connection.as_mut() => return result,
+                () = self.evicted() => is_evicted = true,
+            }
+            connection.as_mut().graceful_shutdown();
+            connection.await
+        };
+        let result = tokio::select! {
+            biased;
+            () = expired(deadline) => return Err(io::ErrorKind::TimedOut.into()),
+            result = served => result,
+        };
+        if !is_evicted {
+            let _ = timeout(DRAIN_TIMEOUT, drain(&mut transport)).await;
+        }
+        result.map_err(io::Error::other)
+    }
+
+    /// Reads the body of a request, with the memory for a large one. Returns `None` if it is too
+    /// large.
+    async fn read_body(
+        &self,
+        request: hyper::Request<Incoming>,
+    ) -> io::Result<Option<(Request, Option<SemaphorePermit<'_>>)>> {
+        let bytes_max = self.options.body_bytes_max;
+        let memory = &self.body_memory;
+        let (head, mut body) = request.into_parts();
+        let size = body.size_hint().exact().unwrap_or(bytes_max as u64);
+        if size > bytes_max as u64 {
+            return Ok(None);
+        }
+        let mut bytes = Vec::new();
+        let mut permit = None;
+        let mut is_complete = tokio::select! {
+            biased;
+            result = read_more(&mut body, &mut bytes, SMALL_BODY_BYTES + 1) => result?,
+            () = self.evicted() => return Err(io::ErrorKind::TimedOut.into()),
+        };
+        if !is_complete {
+            permit = memory.acquire_many(size as u32).await.ok();
+            bytes.reserve_exact((size as usize).saturating_sub(bytes.len()));
+        }
+        let (step, interval) = UPLOAD_RATE_MIN;
+        while !is_complete && bytes.len() <= bytes_max {
+            is_complete = match timeout(interval, read_more(&mut body, &mut bytes, step)).await {
+                // A waiting upload takes all free permits.
+                Err(_) if memory.available_permits() > 0 => false,
+                result => result??,
+            };
+        }
+        Ok((bytes.len() <= bytes_max).then(|| (Request::from_parts(head, bytes.into()), permit)))
+    }
+}
+
+impl ServerOptions {
+    fn builder(&self) -> http1::Builder {
+        let mut builder = http1::Builder::new();
+        builder
+            .timer(TokioTimer::new())
+            .header_read_timeout(self.head_timeout)
+            .max_header_size(self.head_bytes_max)
+            .max_buf_size(BUFFER_BYTES_MAX)
+            .keep_alive(self.keep_alive)
+            .half_close(!self.keep_alive)
+            .title_case_headers(true)
+            // The date would come from the system's clock, even in the simulation.
+            .auto_date_header(false);
+        builder
+    }
 }
 
 /// Waits for a deadline that can be postponed.
@@ -251,36 +334,6 @@ async fn expired(deadline: &Cell<Instant>) {
         // A request that follows a stream brings the deadline closer.
         sleep_until(deadline.get().min(Instant::now() + RESPONSE_TIMEOUT)).await;
     }
-}
-
-/// Reads the body of a request, with the memory for a large one. Returns `None` if it is larger than
-/// `bytes_max`.
-async fn read_body(
-    request: hyper::Request<Incoming>,
-    bytes_max: usize,
-    memory: &Semaphore,
-) -> io::Result<Option<(Request, Option<SemaphorePermit<'_>>)>> {
-    let (head, mut body) = request.into_parts();
-    let size = body.size_hint().exact().unwrap_or(bytes_max as u64);
-    if size > bytes_max as u64 {
-        return Ok(None);
-    }
-    let mut bytes = Vec::new();
-    let mut permit = None;
-    if !read_more(&mut body, &mut bytes, SMALL_BODY_BYTES + 1).await? {
-        permit = memory.acquire_many(size as u32).await.ok();
-        bytes.reserve_exact((size as usize).saturating_sub(bytes.len()));
-        let (step, interval) = UPLOAD_RATE_MIN;
-        let mut is_complete = false;
-        while !is_complete && bytes.len() <= bytes_max {
-            is_complete = match timeout(interval, read_more(&mut body, &mut bytes, step)).await {
-                // A waiting upload takes all free permits.
-                Err(_) if memory.available_permits() > 0 => false,
-                result => result??,
-            };
-        }
-    }
-    Ok((bytes.len() <= bytes_max).then(|| (Request::from_parts(head, bytes.into()), permit)))
 }
 
 /// Appends at least `count` bytes, or the rest of the body. Returns whether the body has ended.

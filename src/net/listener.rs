@@ -198,6 +198,25 @@ impl Listener {
             ));
         }
         quota.room().await;
+        let (stream, peer) = self.next_stream(warnings).await?;
+        // A limit may have been lowered, or reached by another listener, while this one waited.
+        quota.room().await;
+        let Some(slot) = quota.enter(peer.ip()) else {
+            warnings.warn(format_args!(
+                "closed a connection from {}: the address exceeds max.connections.per.ip or its connection_creation_rate quota",
+                peer.ip()
+            ));
+            return None;
+        };
+        quota.throttle().await;
+        Some(Accepted { stream, peer, slot })
+    }
+
+    /// Accepts a connection without any quota. Returns `None` if that has failed.
+    pub(crate) async fn next_stream(
+        &mut self,
+        warnings: &RateLimitedWarnings,
+    ) -> Option<(AcceptedStream, SocketAddr)> {
         let (stream, mut peer) = match poll_fn(|context| self.poll_accept(context)).await {
             Ok(accepted) => accepted,
             Err(error) => {
@@ -210,17 +229,7 @@ impl Listener {
         };
         // A dual-stack listener reports IPv4 clients as IPv4-mapped IPv6 addresses.
         peer.set_ip(peer.ip().to_canonical());
-        // A limit may have been lowered, or reached by another listener, while this one waited.
-        quota.room().await;
-        let Some(slot) = quota.enter(peer.ip()) else {
-            warnings.warn(format_args!(
-                "closed a connection from {}: the address exceeds max.connections.per.ip or its connection_creation_rate quota",
-                peer.ip()
-            ));
-            return None;
-        };
-        quota.throttle().await;
-        Some(Accepted { stream, peer, slot })
+        Some((stream, peer))
     }
 
     /// Polls the ports in rotation, so that a busy address cannot starve another.

@@ -25,6 +25,7 @@ mod port;
 mod problem_table;
 mod rates;
 mod reports;
+mod request_queue;
 mod routes;
 mod scrape;
 mod scrape_options;
@@ -286,7 +287,11 @@ async fn serve(port: HttpPort, site: BrokerSite, shutdown: Shutdown) {
             "metrics are served at http://{}/metrics",
             listener.address()
         );
-        http::serve(listener, Rc::new(site), ServerOptions::default(), shutdown).await;
+        let options = ServerOptions {
+            connections_max: routes::CONNECTIONS_MAX,
+            ..ServerOptions::default()
+        };
+        http::serve(listener, Rc::new(site), options, shutdown).await;
     }
 }
 

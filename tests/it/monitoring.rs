@@ -217,6 +217,25 @@ async fn a_broker_that_serves_is_alive_and_ready() {
     broker.stop().await.expect("stop the broker");
 }
 
+#[tokio::test]
+async fn many_requests_from_one_address_wait_and_probes_get_through() {
+    let (broker, address) = start_with_http(&[]).await;
+    let connect = |_| TcpStream::connect(address).expect("connect");
+    let requests = [("/v3/kafka/local/topic", 100), ("/metrics", 20)];
+    let paths = requests.map(|(path, count)| vec![path; count]).concat();
+    let connections: Vec<_> = (0..paths.len()).map(connect).collect();
+    for (mut connection, path) in connections.iter().zip(paths) {
+        write!(connection, "GET {path} HTTP/1.0\r\n\r\n").expect("write the request");
+    }
+    assert_eq!(get(address, "/health/live", "").0, 200);
+    let read = |connection| std::thread::spawn(|| std::io::read_to_string(connection));
+    for reader in Vec::from_iter(connections.into_iter().map(read)) {
+        let response = reader.join().unwrap().expect("a response");
+        assert!(response.starts_with("HTTP/1.0 200 "), "{response}");
+    }
+    broker.stop().await.expect("stop the broker");
+}
+
 #[test]
 fn a_voter_without_a_quorum_is_alive_and_reports_why_it_is_not_ready() {
     let dir = tempdir().unwrap();

@@ -111,23 +111,56 @@ async fn invalid_requests_get_an_error_status() {
     .await;
 }
 
+fn with_two_connections() -> ServerOptions {
+    ServerOptions {
+        connections_max: 2,
+        keep_alive: true,
+        // Only an eviction can end an idle connection.
+        head_timeout: Duration::from_secs(3600),
+        ..ServerOptions::default()
+    }
+}
+
+const LAST_REQUEST: &[u8] = b"GET /a HTTP/1.1\r\nConnection: close\r\n\r\n";
+
 #[tokio::test]
-async fn connections_per_address_are_limited_and_idle_ones_do_not_delay_shutdown() {
-    with_server(async |address| {
-        let mut idle = Vec::new();
-        for _ in 0..ServerOptions::default().connections_per_address_max {
-            idle.push(TcpStream::connect(address).await.unwrap());
+async fn requests_beyond_the_connection_limit_wait() {
+    with_options(with_two_connections(), async |address| {
+        let requests: JoinSet<_> = (0..40).map(|_| fetch(address, LAST_REQUEST)).collect();
+        for response in requests.join_all().await {
+            assert!(response.ends_with("/a "), "{response}");
         }
-        let mut refused = TcpStream::connect(address).await.unwrap();
-        assert_eq!(refused.read(&mut [0; 1]).await.unwrap(), 0);
-        // Closing one connection frees a slot.
-        drop(idle.pop());
-        let request = b"GET /a HTTP/1.1\r\n\r\n";
-        while !matches!(try_fetch(address, request).await, Ok(response) if response.ends_with("/a ")) {
-        }
-        idle
     })
     .await;
+}
+
+#[tokio::test]
+async fn a_stalled_connection_makes_room_and_a_response_in_progress_continues() {
+    let stalled: [&[u8]; 4] = [
+        b"",
+        b"GET /a HT",
+        b"GET /a HTTP/1.1\r\n\r\n",
+        b"POST /a HTTP/1.1\r\nContent-Length: 2\r\n\r\na",
+    ];
+    for request in stalled {
+        with_options(with_two_connections(), async |address| {
+            let mut streaming = TcpStream::connect(address).await.unwrap();
+            let endless = b"GET /endless HTTP/1.1\r\n\r\n";
+            streaming.write_all(endless).await.unwrap();
+            let mut idle = TcpStream::connect(address).await.unwrap();
+            idle.write_all(request).await.unwrap();
+            assert!(fetch(address, LAST_REQUEST).await.ends_with("/a "));
+            idle.read_to_end(&mut Vec::new()).await.unwrap();
+            assert!(streaming.read(&mut [0; 4096]).await.unwrap() > 0);
+            let next = streaming
+                .try_read(&mut [0; 1])
+                .map_err(|error| error.kind());
+            assert_eq!(next, Err(io::ErrorKind::WouldBlock));
+            // An open connection must not delay the shutdown.
+            streaming
+        })
+        .await;
+    }
 }
 
 async fn try_fetch(address: SocketAddr, request: &[u8]) -> io::Result<String> {

@@ -50,8 +50,6 @@ pub(super) fn start(
         // Queries contain ids, and browsers send the cookies of all local servers.
         head_bytes_max: 64 << 10,
         body_bytes_max: REQUEST_BYTES_MAX,
-        // Behind a proxy, all users have the same address.
-        connections_per_address_max: 48,
         stream_timeout: Duration::from_secs(15 * 60),
         keep_alive: true,
         ..ServerOptions::default()

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use milena_config::Address;
 use milena_net::listener::{ListenOptions, Listener};
-use milena_net::{BindAddresses, Network, Shutdown};
+use milena_net::{BindAddresses, Network, Shutdown, http};
 
 /// The delay before retrying to bind the port.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
@@ -53,9 +53,13 @@ impl HttpPort {
 
     fn try_bind(&self) -> Result<Listener, String> {
         let network = &*self.network;
+        let options = ListenOptions {
+            backlog: http::BACKLOG,
+            ..ListenOptions::default()
+        };
         let listener = BindAddresses::resolve(network, &self.address.host, self.address.port)
             .map_err(|error| format!("{}: {error}", self.address))?
-            .listen(network, &ListenOptions::default())
+            .listen(network, &options)
             .map_err(|error| error.to_string())?;
         let _ = self.bound.set(listener.address());
         Ok(listener)

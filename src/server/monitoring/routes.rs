@@ -4,12 +4,13 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::mpsc;
 
 use super::health::NO_CONTROLLER;
 use super::health_routes::HealthRoutes;
 use super::rates::Rates;
 use super::reports::{ClusterReports, Reporter};
+use super::request_queue::RequestQueue;
 use super::scrape::Scrape;
 use super::scrape_options::{Detail, accepts_gzip};
 use super::{BrokerView, burrow, spawn_low_priority};
@@ -33,10 +34,14 @@ The web console has its own address: milena.console.listener.
 ";
 /// The maximum number of concurrent scrapes, including those blocked on a disk.
 const SCRAPES_MAX: usize = 4;
-/// The maximum number of concurrent Burrow requests, and how long a further one waits. They run
-/// beside the quorum, and share the report threads with the consoles.
+/// The maximum number of concurrent Burrow requests. They run beside the quorum, and share the
+/// report threads with the consoles.
 const BURROW_REQUESTS_MAX: usize = 2;
-const BURROW_QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The number of requests that run or wait, for scrapes and for Burrow's routes.
+const SCRAPE_PLACES: usize = 24;
+const BURROW_PLACES: usize = 200;
+/// The connections of the port. Those beyond the queues serve the probes and the health checks.
+pub(super) const CONNECTIONS_MAX: usize = SCRAPE_PLACES + BURROW_PLACES + 32;
 /// How many chunks a scrape may render ahead of the client.
 const PIECES_AHEAD: usize = 2;
 
@@ -49,8 +54,8 @@ pub(super) struct BrokerSite {
     partitions_max: usize,
     recent: Arc<Mutex<RecentTimes>>,
     rates: Arc<Mutex<Rates>>,
-    scraping: Arc<Semaphore>,
-    burrow_requests: Semaphore,
+    scrapes: RequestQueue,
+    burrow_requests: RequestQueue,
 }
 
 impl BrokerSite {
@@ -63,8 +68,12 @@ impl BrokerSite {
             partitions_max,
             recent: Arc::default(),
             rates: Arc::default(),
-            scraping: Arc::new(Semaphore::new(SCRAPES_MAX)),
-            burrow_requests: Semaphore::new(BURROW_REQUESTS_MAX),
+            scrapes: RequestQueue::new("scrapes", SCRAPES_MAX, SCRAPE_PLACES),
+            burrow_requests: RequestQueue::new(
+                "Burrow requests",
+                BURROW_REQUESTS_MAX,
+                BURROW_PLACES,
+            ),
         }
     }
 
@@ -92,8 +101,8 @@ impl BrokerSite {
             );
         };
         let is_compressed = accepts_gzip(request);
-        let Ok(permit) = Arc::clone(&self.scraping).try_acquire_owned() else {
-            return unavailable("too many scrapes are in progress\n".to_owned());
+        let Some(turn) = self.scrapes.turn().await else {
+            return self.scrapes.busy();
         };
         let accept = request.headers().get_all(header::ACCEPT).iter();
         let accept: Vec<&str> = accept.filter_map(|value| value.to_str().ok()).collect();
@@ -121,7 +130,7 @@ impl BrokerSite {
             } else {
                 scrape.write(&mut |piece| sender.blocking_send(piece.into()).is_ok());
             }
-            drop(permit);
+            drop(turn);
         };
         if let Err(error) = spawn_low_priority("milena-scrape", write) {
             return unavailable(format!("cannot start a scrape thread: {error}\n"));
@@ -160,9 +169,8 @@ impl BrokerSite {
             }
             "/burrow/admin/ready" => unavailable("STARTING".to_owned()),
             path if path.starts_with(burrow::PREFIX) => {
-                let permit = self.burrow_requests.acquire();
-                let Ok(_permit) = tokio::time::timeout(BURROW_QUEUE_TIMEOUT, permit).await else {
-                    return unavailable("too many Burrow requests are in progress\n".to_owned());
+                let Some(_turn) = self.burrow_requests.turn().await else {
+                    return self.burrow_requests.busy();
                 };
                 let view = self.node.view.load_full();
                 burrow::respond(view.as_deref(), &self.reports, path).await

@@ -8,6 +8,8 @@ import ssl
 import subprocess
 import threading
 import time
+import urllib.request
+from concurrent.futures import ThreadPoolExecutor
 from unittest.mock import patch
 
 import console_records
@@ -61,6 +63,10 @@ def default_proxy(browser: Browser) -> None:
     for flow in console_records.FLOWS:
         with check(f"behind nginx: {flow.__name__.replace('_', ' ')}"):
             flow(site)
+    with check("behind nginx: 200 concurrent requests, which share the proxy's address, are all served"):
+        request = urllib.request.Request(f"http://127.0.0.1:{front}/tools/kafka/topics")
+        with ThreadPoolExecutor(200) as users:
+            equal(set(users.map(lambda _: harness.DIRECT.open(request, timeout=60).status, range(600))), {200}, "the statuses")
     with check("behind nginx: every link stays below the base path"):
         visited = set()
         pending = []

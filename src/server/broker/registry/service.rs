@@ -55,7 +55,6 @@ pub(in crate::broker) fn start(
         body_memory_bytes: config.buffer_bytes,
         head_timeout: Duration::from_secs(30),
         connections_max: config.connections_max,
-        connections_per_address_max: usize::MAX,
         keep_alive: true,
         ..ServerOptions::default()
     };
