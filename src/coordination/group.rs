@@ -95,6 +95,10 @@ impl Group {
         kind.map(Membership::consumed_topics).unwrap_or_default()
     }
 
+    pub fn member_count(&self) -> usize {
+        self.kinds.current().map_or(0, Membership::member_count)
+    }
+
     pub fn set_config(&mut self, config: Arc<GroupConfig>) {
         self.config = config;
     }

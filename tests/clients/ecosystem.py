@@ -29,6 +29,8 @@ DEBEZIUM = [("org.apache.kafka", "connect-runtime", "4.4.0"), ("io.debezium", "d
 DEBEZIUM_MYSQL = [DEBEZIUM[0], ("io.debezium", "debezium-connector-mysql", DEBEZIUM[1][2]), LOGGER]
 MYSQL = "9.3"
 SPRING_KAFKA = [("org.springframework.kafka", "spring-kafka", "4.2.0"), LOGGER]
+# Faust cannot import a newer aiokafka.
+CHANGELOGS = ["quixstreams==3.28.1", "faust-streaming==0.15.3", "aiokafka==0.14.0"]
 TELEGRAF = "1.37.2"
 TELEGRAF_PLUGINS = "custom,inputs.kafka_consumer,outputs.kafka,inputs.file,outputs.file,parsers.influx,serializers.influx"
 RSYSLOG_PACKAGES = ["rsyslog", "rsyslog-kafka", "libestr0", "libfastjson4", "librdkafka1"]
@@ -103,6 +105,10 @@ def debezium() -> Suite:
     return java_script("debezium", jars("debezium", DEBEZIUM), POSTGRES_BIN=str(servers[-1].parent))
 
 
+def changelogs() -> Suite:
+    return [installs.python("changelogs", CHANGELOGS), str(SOURCES / "changelogs.py")], {"LOG4J": LOG4J}
+
+
 def telegraf() -> Suite:
     """Compile Telegraf with only the plugins in use, and without optimization. It still takes several minutes."""
     home = CACHE / f"telegraf-{TELEGRAF}"
@@ -145,6 +151,7 @@ SUITES: dict[str, Callable[[], Suite]] = {
     "spark": lambda: java_script("spark", compiled("spark", SPARK)),
     "debezium": debezium,
     "spring-kafka": lambda: java_script("spring_kafka", compiled("spring-kafka", SPRING_KAFKA)),
+    "changelogs": changelogs,
     "telegraf": telegraf,
     "rsyslog": rsyslog,
     "log-shipper": lambda: stand_in("log-shipper", "LogShipperSuite", "4.2.0"),
@@ -157,5 +164,5 @@ OVERRIDES = {
     **dict.fromkeys(SUITES, ["group.initial.rebalance.delay.ms=0"]),
     "mirror-maker": ["group.initial.rebalance.delay.ms=0", *installs.OPEN_AUTHORIZER, "super.users=User:ANONYMOUS"],
     "log-shipper": [*installs.QUICK_GROUPS, "num.partitions=2"],
-    "lag-monitor": ["group.initial.rebalance.delay.ms=0", "milena.lag.interval.ms=1000"],
+    **dict.fromkeys(["changelogs", "lag-monitor"], ["group.initial.rebalance.delay.ms=0", "milena.lag.interval.ms=1000"]),
 }

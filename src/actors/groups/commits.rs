@@ -69,7 +69,7 @@ impl Progress {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupOffsets {
     pub group: Arc<str>,
-    pub has_members: bool,
+    pub members: usize,
     /// The partitions for which the group has state, sorted.
     pub offsets: Vec<(TopicPartition, Progress)>,
     /// The topics that it has state for or subscribes to. Each has its number of partitions, and the
@@ -94,6 +94,21 @@ impl GroupOffsets {
         let missing =
             subscribed.map(|(topic, it)| it.0.saturating_sub(self.offsets_in(topic).len()));
         self.offsets.len() + missing.sum::<usize>()
+    }
+
+    pub fn has_commits(&self) -> bool {
+        let is_commit = |(_, progress): &(_, _)| matches!(progress, Progress::Committed { .. });
+        self.offsets.iter().any(is_commit)
+    }
+
+    /// Forgets the topics that the group subscribes to only to restore its state. They are
+    /// compacted, and the group commits to other topics but never to them.
+    pub fn forget_changelogs(&mut self, is_compacted: impl Fn(&str) -> bool) {
+        if self.has_commits() {
+            let mut topics = std::mem::take(&mut self.topics);
+            topics.retain(|topic, _| !self.offsets_in(topic).is_empty() || !is_compacted(topic));
+            self.topics = topics;
+        }
     }
 
     fn with_offsets(self, mut offsets: Vec<(TopicPartition, Progress)>) -> GroupOffsets {
@@ -184,7 +199,7 @@ impl GroupActor {
         }
         GroupOffsets {
             group: Arc::clone(self.id()),
-            has_members: self.has_members(),
+            members: self.member_count(),
             offsets: Vec::new(),
             topics,
         }

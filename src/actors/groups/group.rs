@@ -124,8 +124,8 @@ impl GroupActor {
         self.group.committed_offsets()
     }
 
-    pub(super) fn has_members(&self) -> bool {
-        self.group.has_members()
+    pub(super) fn member_count(&self) -> usize {
+        self.group.member_count()
     }
 
     pub(super) fn image(&self) -> Arc<Image> {

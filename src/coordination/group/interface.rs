@@ -26,6 +26,8 @@ pub(super) trait Membership {
     /// Whether the group has no members and no rebalance in progress.
     fn is_empty(&self) -> bool;
 
+    fn member_count(&self) -> usize;
+
     /// Whether any member subscribes to the topic, which protects its committed offsets.
     fn is_subscribed_to(&self, topic: &str) -> bool;
 

@@ -121,7 +121,6 @@ impl Group {
     }
 
     /// Whether the group has members or a rebalance in progress.
-    /// Whether the group has any member.
     pub fn has_members(&self) -> bool {
         self.kinds.current().is_some_and(|kind| !kind.is_empty())
     }

@@ -163,6 +163,10 @@ impl Membership for ShareGroup {
         self.state.members.is_empty()
     }
 
+    fn member_count(&self) -> usize {
+        self.state.members.len()
+    }
+
     /// A share group has no committed offsets to protect.
     fn is_subscribed_to(&self, _: &str) -> bool {
         false

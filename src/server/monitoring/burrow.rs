@@ -138,7 +138,7 @@ impl Routes<'_> {
     async fn status(&self, cluster: &str, group: &str, lists_all: bool) -> Outcome {
         let reports = self.collect(Query::Group(group.to_owned())).await;
         let is_covered = Report::cover_all_groups(&reports, &self.view.image.load());
-        let found = Report::newest_group(reports);
+        let found = Report::newest_group(reports).map(|lag| lag.as_exported().into_owned());
         let total = found.as_ref().map_or(Lag::default(), |it| it.total());
         let is_unknown = found
             .iter()

@@ -103,8 +103,16 @@ pub(super) fn of_controller(
             let name = format!("kafka_controller_kafkacontroller_{name}");
             gauge(&name, help, value as u64);
         }
+        // Only one node has the series, as with one kafka_exporter.
+        if leads {
+            gauge("kafka_brokers", "Unfenced brokers", counts.alive as u64);
+        }
         of_quorum(text, view.broker, quorum);
     }
+    broker_info(text, view, image);
+}
+
+fn broker_info(text: &mut Exposition, view: &BrokerView, image: &Image) {
     if let Some(own) = image.brokers.get(&view.broker).filter(|_| view.is_broker) {
         text.family(
             "kafka_broker_info",

@@ -24,7 +24,8 @@ use milena_actors::groups::commits::{GroupOffsets, ReadCommits};
 use milena_actors::groups::router::GroupRouter;
 use milena_actors::runtime::clock::Clock;
 use milena_actors::runtime::gather::gather;
-use milena_metadata::Image;
+use milena_metadata::{ConfigLayers, EffectiveConfig, Image};
+use milena_settings::key;
 use milena_wire::CollectTree as _;
 use milena_wire::model::{BrokerId, CONSUMER_OFFSETS, Offset, TopicPartition};
 
@@ -88,7 +89,10 @@ impl LagMonitor {
 
     async fn measure(&mut self) -> Option<LagReport> {
         let mut shards = led_shards(&self.view.image.load(), self.view.broker);
-        let (groups, loaded) = self.commits().await?;
+        let (mut groups, loaded) = self.commits().await?;
+        for group in &mut groups {
+            group.forget_changelogs(|topic| self.is_compacted(topic));
+        }
         if loaded < shards.len() {
             shards.clear();
         }
@@ -107,6 +111,14 @@ impl LagMonitor {
             shards,
             ..self.tracker.evaluate(groups, &logs, &found, now)
         })
+    }
+
+    fn is_compacted(&self, topic: &str) -> bool {
+        let image = self.view.image.load();
+        let layers = ConfigLayers::of_topic(&image, &self.view.tables, self.view.broker, topic);
+        let config = EffectiveConfig::of_topic(&layers, &self.view.tables);
+        let policies = config.list(key!("cleanup.policy"));
+        policies.iter().any(|policy| policy == "compact")
     }
 
     /// Returns the progress of the groups that this broker coordinates, and the number of shards

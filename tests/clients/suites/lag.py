@@ -99,25 +99,34 @@ for protocol in ("classic", "consumer"):
         for partitions, offset, age in [(range(2), 100, 5), (range(2, PARTITIONS), 45, 2)]:
             member.commit(offsets=[TopicPartition(protocol, index, offset) for index in partitions], asynchronous=False)
             unread = {record for record in unread if record[0] not in partitions or record[1] >= offset}
-            wait_for_value("the lag in the metrics", lambda: sum(series("kafka_consumergroup_lag", protocol)), len(unread))
-            equal(burrow(protocol)[2], len(unread), "the lag in Burrow's route")
+            # Burrow and kafka_exporter see only the partitions with a commit.
+            exported = sum(partition in partitions for partition, _ in unread)
+            wait_for_value("the lag in the metrics", lambda: series("kafka_consumergroup_lag_sum", protocol), [exported])
+            equal(sum(series("kafka_consumergroup_lag", protocol)), exported, "the sum of the partitions' lag")
+            equal(burrow(protocol)[2], exported, "the lag in Burrow's route")
             equal(milena_json(ALL, "why", "group", protocol)["lag"]["records"], len(unread), "the lag in milena why")
             wait_for_value("the age of the oldest unread record", lambda: hours("groups", protocol), [age] * 3)
+        equal(series("kafka_consumergroup_current_offset_sum", protocol), [380], "the sum of the offsets")
+        equal(series("kafka_consumergroup_members", protocol), [1], "the members")
         shows(f"/group?group={protocol}", "Lag 220 records, the oldest 2 h")
         member.close()
 
-with check("a group that assigns itself one partition has the others as an upper bound"):
+with check("a group that assigns itself one partition has the others as an upper bound, except under the names of other tools"):
     create("manual", 3)
     write("manual", range(1), 10)
     write("manual", range(1, 3), 2500)
     member = consumer("picky")
     member.assign([TopicPartition("manual", 0, 0)])
     member.commit(read(member, 10)[-1], asynchronous=False)
-    wait_for_value("the status", lambda: burrow("picky"), ("WARN", "uncommitted", 5000))
-    equal(series("kafka_consumergroup_lag", "picky"), [0, 2500, 2500], "the lag in the metrics")
+    wait_for_value("the status", lambda: burrow("picky"), ("OK", "ok", 0))
+    equal(series("kafka_consumergroup_lag", "picky"), [0], "the lag in the metrics")
+    equal(series("milena_group_partitions", "picky"), [1, 2], "the partitions that are ok, and uncommitted")
     shows("/group?group=picky", "Lag at most 5,000", "No offset")
     has(milena(ALL, "why", "group", "picky").stdout, "lag: at most 5000 records", "no offset for manual-1, manual-2")
     member.close()
+
+with check("one node counts the brokers"):
+    equal(re.findall(r"^kafka_brokers (.*)", "".join(http(broker, MONITORING, "/metrics")[1] for broker in BROKERS), re.M), [str(len(BROKERS))])
 
 with check("a record with a timestamp in the future has no age"):
     create("early", 1)

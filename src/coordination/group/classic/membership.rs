@@ -42,6 +42,10 @@ impl Membership for ClassicGroup {
         ClassicGroup::is_empty(self)
     }
 
+    fn member_count(&self) -> usize {
+        self.members.len()
+    }
+
     fn is_subscribed_to(&self, topic: &str) -> bool {
         ClassicGroup::is_subscribed_to(self, topic)
     }

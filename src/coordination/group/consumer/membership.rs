@@ -28,6 +28,10 @@ impl Membership for ConsumerGroup {
         ConsumerGroup::is_empty(self)
     }
 
+    fn member_count(&self) -> usize {
+        self.state.members.len()
+    }
+
     fn is_subscribed_to(&self, topic: &str) -> bool {
         ConsumerGroup::is_subscribed_to(self, topic)
     }

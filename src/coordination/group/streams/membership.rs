@@ -37,6 +37,10 @@ impl Membership for StreamsGroup {
         self.state.members.is_empty()
     }
 
+    fn member_count(&self) -> usize {
+        self.state.members.len()
+    }
+
     fn is_subscribed_to(&self, topic: &str) -> bool {
         !self.is_empty() && self.inputs().any(|(input, _)| input == topic)
     }

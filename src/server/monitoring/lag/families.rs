@@ -2,11 +2,12 @@
 //! have one. Invariant: a value that is unknown has no series.
 
 use super::report::{GroupLag, LagReport, PartitionLag, burrow_group_status, burrow_status};
+use milena_client::lag::{Lag, Verdict};
 use milena_telemetry::exposition::{Exposition, Kind, labels};
 
 const COMMITTED: &str = "The committed offset of a consumer group";
 const LAG: &str =
-    "The records after the committed offset; without a commit, all records of the partition";
+    "The records after the committed offset; for a group without any commit, all records";
 
 /// The name, help and value of a metric family.
 type Family<T, V> = (&'static str, &'static str, fn(&T) -> Option<V>);
@@ -44,7 +45,40 @@ const AGE_FAMILIES: [Family<PartitionLag, f64>; 2] = [
     ),
 ];
 
-const GROUP_FAMILIES: [Family<GroupLag, i64>; 2] = [
+/// Sums a group's rows on one topic, and its partitions of that topic that have no row.
+type TopicSum = fn(&[PartitionLag], Option<&Lag>) -> Option<i64>;
+
+const TOPIC_FAMILIES: [(&str, &str, TopicSum); 2] = [
+    (
+        "kafka_consumergroup_lag_sum",
+        "The sum of a group's lag on the partitions of a topic",
+        |rows, others| {
+            let lags = rows.iter().map(|row| &row.lag).chain(others);
+            sum(lags.map(|lag| {
+                lag.records
+                    .value()
+                    .filter(|_| lag.verdict != Verdict::Unknown)
+            }))
+        },
+    ),
+    (
+        "kafka_consumergroup_current_offset_sum",
+        "The sum of a group's committed offsets on the partitions of a topic",
+        |rows, others| sum(rows.iter().map(|row| row.offset)).filter(|_| others.is_none()),
+    ),
+];
+
+/// Returns `None` if a value is unknown.
+fn sum(mut values: impl Iterator<Item = Option<i64>>) -> Option<i64> {
+    values.try_fold(0, |sum: i64, value| Some(sum.saturating_add(value?)))
+}
+
+const GROUP_FAMILIES: [Family<GroupLag, i64>; 3] = [
+    (
+        "kafka_consumergroup_members",
+        "The members of a group",
+        |group| group.members.try_into().ok(),
+    ),
     (
         "burrow_kafka_consumer_status",
         "The lag status of a group: 1 OK, 2 WARN, 3 ERR",
@@ -59,50 +93,40 @@ const GROUP_FAMILIES: [Family<GroupLag, i64>; 2] = [
 
 impl LagReport {
     pub(crate) fn write(&self, text: &mut Exposition, cluster: &str) {
+        let exported = self
+            .groups
+            .iter()
+            .map(|(id, lag)| (&**id, lag.as_exported()));
+        let exported: Vec<_> = exported.collect();
+        let exported = || exported.iter().map(|(id, lag)| (*id, &**lag));
         for family in OFFSET_FAMILIES {
-            self.write_partitions(text, cluster, family);
+            write_partitions(text, cluster, exported(), family);
         }
         for family in AGE_FAMILIES {
-            self.write_partitions(text, cluster, family);
+            let all = self.groups.iter().map(|(id, lag)| (&**id, lag));
+            write_partitions(text, cluster, all, family);
+        }
+        for (name, help, value) in TOPIC_FAMILIES {
+            text.family(name, Kind::Gauge, help);
+            for (id, group) in exported() {
+                for rows in group.by_topic() {
+                    let topic = &*rows[0].topic;
+                    if let Some(value) = value(rows, group.remainder.by_topic.get(topic)) {
+                        text.value(&labels(&[("consumergroup", id), ("topic", topic)]), value);
+                    }
+                }
+            }
         }
         for (name, help, value) in GROUP_FAMILIES {
             text.family(name, Kind::Gauge, help);
-            for (id, group) in &self.groups {
+            for (id, group) in exported() {
                 if let Some(value) = value(group) {
-                    let labels = labels(&[("cluster", cluster), ("consumer_group", id)]);
-                    text.value(&labels, value);
+                    text.value(&labels(&group_labels(name, cluster, id)), value);
                 }
             }
         }
         self.write_verdicts(text);
         self.write_deletions(text);
-    }
-
-    fn write_partitions<V: std::fmt::Display>(
-        &self,
-        text: &mut Exposition,
-        cluster: &str,
-        (name, help, value): Family<PartitionLag, V>,
-    ) {
-        text.family(name, Kind::Gauge, help);
-        for (id, group) in &self.groups {
-            let of_group: &[(&str, &str)] = match name.split('_').next() {
-                Some("burrow") => &[("cluster", cluster), ("consumer_group", id)],
-                Some("kafka") => &[("consumergroup", id)],
-                _ => &[("consumer_group", id)],
-            };
-            // A representative has only the series of its age, which the alerts need.
-            let has_series = |row: &&PartitionLag| {
-                name.starts_with("milena") || !group.remainder.is_represented_by(row)
-            };
-            for row in group.partitions.iter().filter(has_series) {
-                if let Some(value) = value(row) {
-                    let partition = row.partition.to_string();
-                    let of_row = [("topic", &*row.topic), ("partition", &*partition)];
-                    text.value(&labels(&[of_group, &of_row].concat()), value);
-                }
-            }
-        }
     }
 
     fn write_verdicts(&self, text: &mut Exposition) {
@@ -129,6 +153,38 @@ impl LagReport {
                 let labels = labels(&[("consumer_group", id), ("topic", &rows[0].topic)]);
                 let deleted = rows.iter().map(|row| row.lag.deleted);
                 text.value(&labels, deleted.fold(0, i64::saturating_add));
+            }
+        }
+    }
+}
+
+/// Returns the labels by which the tool that has named a family identifies a group.
+fn group_labels<'a>(family: &str, cluster: &'a str, id: &'a str) -> Vec<(&'static str, &'a str)> {
+    match family.split('_').next() {
+        Some("burrow") => vec![("cluster", cluster), ("consumer_group", id)],
+        Some("kafka") => vec![("consumergroup", id)],
+        _ => vec![("consumer_group", id)],
+    }
+}
+
+fn write_partitions<'a, V: std::fmt::Display>(
+    text: &mut Exposition,
+    cluster: &str,
+    groups: impl Iterator<Item = (&'a str, &'a GroupLag)>,
+    (name, help, value): Family<PartitionLag, V>,
+) {
+    text.family(name, Kind::Gauge, help);
+    for (id, group) in groups {
+        let of_group = group_labels(name, cluster, id);
+        // A representative has only the series of its age, which the alerts need.
+        let has_series = |row: &&PartitionLag| {
+            name.starts_with("milena") || !group.remainder.is_represented_by(row)
+        };
+        for row in group.partitions.iter().filter(has_series) {
+            if let Some(value) = value(row) {
+                let partition = row.partition.to_string();
+                let of_row = [("topic", &*row.topic), ("partition", &*partition)];
+                text.value(&labels(&[&of_group[..], &of_row].concat()), value);
             }
         }
     }

@@ -1,5 +1,6 @@
 //! The result of a lag measurement, and its translation into Burrow's statuses.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -48,6 +49,9 @@ pub(crate) struct PartitionLag {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Remainder {
     pub(crate) by_topic: BTreeMap<Arc<str>, Lag>,
+    /// The number and the sums of the partitions that have a commit.
+    #[serde(default)]
+    pub(crate) committed: (usize, BTreeMap<Arc<str>, Lag>),
     /// The number of partitions with each verdict.
     #[serde(skip)]
     pub(crate) verdicts: BTreeMap<Verdict, usize>,
@@ -88,6 +92,12 @@ pub(crate) struct GroupLag {
     /// Whether the group is known to have no members.
     #[serde(default)]
     pub(crate) is_inactive: bool,
+    /// Whether the group is known to have committed an offset. A share group never has.
+    #[serde(default)]
+    pub(crate) has_commits: bool,
+    /// The number of members, which only the coordinator's metrics show.
+    #[serde(skip)]
+    pub(crate) members: usize,
     /// The time of the measurement.
     pub(crate) measured_at: i64,
 }
@@ -100,6 +110,18 @@ impl GroupLag {
             .map(|(_, lag)| lag)
             .chain(unknown)
             .fold(Lag::default(), Lag::plus)
+    }
+
+    /// Returns the lag as Burrow and kafka_exporter see it: without the partitions that have no
+    /// commit. A group without any commit keeps them, because it would otherwise be invisible.
+    pub(crate) fn as_exported(&self) -> Cow<'_, GroupLag> {
+        if !self.has_commits {
+            return Cow::Borrowed(self);
+        }
+        let mut exported = self.clone();
+        exported.partitions.retain(|row| row.offset.is_some());
+        (exported.left_out, exported.remainder.by_topic) = self.remainder.committed.clone();
+        Cow::Owned(exported)
     }
 
     /// Returns the lag of each row, and that of the remainder on each topic.
@@ -159,7 +181,8 @@ impl LagReport {
         } in groups.values_mut()
         {
             remainder.verdicts = BTreeMap::from([(Verdict::Unknown, *left_out)]);
-            for lag in remainder.by_topic.values_mut() {
+            let committed = remainder.committed.1.values_mut();
+            for lag in remainder.by_topic.values_mut().chain(committed) {
                 *lag = Lag::UNKNOWN;
             }
         }

@@ -78,6 +78,7 @@ impl<'a> Selection<'a> {
         previous: Option<&TopicPartition>,
     ) -> GroupCommits {
         let cost = cost(&group);
+        let has_commits = group.has_commits();
         let included = group.offsets.len().min(self.room / cost);
         self.room -= included * cost;
         let mut partitions = Vec::new();
@@ -109,13 +110,20 @@ impl<'a> Selection<'a> {
             remainder.representative = Some(others[index].0.clone());
             partitions.push(others.swap_remove(index));
         }
+        let mut committed = Remainder::default();
         for row in &others {
-            remainder.add(&row.0.topic, 1, without_history(self.backlog(row)));
+            let lag = without_history(self.backlog(row));
+            remainder.add(&row.0.topic, 1, lag);
+            if row.1 != Progress::Missing {
+                committed.add(&row.0.topic, 1, lag);
+            }
         }
+        remainder.committed = (committed.partitions(), committed.by_topic);
         partitions.sort_by(|one, other| one.0.cmp(&other.0));
         GroupCommits {
             group: group.group,
-            is_inactive: !group.has_members,
+            members: group.members,
+            has_commits,
             partitions,
             remainder,
         }

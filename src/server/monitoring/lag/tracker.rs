@@ -26,7 +26,8 @@ pub(crate) type Searches = BTreeMap<Target, Option<NextRecord>>;
 #[derive(Clone, Default)]
 pub(crate) struct GroupCommits {
     pub(crate) group: Arc<str>,
-    pub(crate) is_inactive: bool,
+    pub(crate) members: usize,
+    pub(crate) has_commits: bool,
     /// The partitions that get a history, sorted.
     pub(crate) partitions: Vec<(TopicPartition, Progress)>,
     pub(crate) remainder: Remainder,
@@ -157,7 +158,9 @@ impl Tracker {
                 partitions: history.evaluate(group.partitions, logs, searches, now),
                 left_out: group.remainder.partitions(),
                 remainder: group.remainder,
-                is_inactive: group.is_inactive,
+                is_inactive: group.members == 0,
+                members: group.members,
+                has_commits: group.has_commits,
                 measured_at: now.0,
             };
             report.groups.insert(Arc::clone(&group.group), lag);

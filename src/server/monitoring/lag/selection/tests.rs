@@ -18,7 +18,7 @@ fn group(id: &str, offsets: &[i64], absent: Progress) -> GroupOffsets {
     };
     GroupOffsets {
         group: id.into(),
-        has_members: true,
+        members: 1,
         offsets: (0..).map(name).zip(offsets.iter().map(commit)).collect(),
         topics: BTreeMap::from([("t".into(), (PARTITIONS as usize, absent))]),
     }
@@ -54,7 +54,8 @@ fn the_total_and_the_verdict_of_a_group_do_not_depend_on_the_limit() {
         let totals = |limit| {
             let report = measure(&mut Tracker::default(), groups.to_vec(), limit, available);
             assert_eq!(report.left_out(), 50 - limit);
-            let totals = report.groups.values().map(|group| group.total());
+            let totals = report.groups.values();
+            let totals = totals.flat_map(|group| [group.total(), group.as_exported().total()]);
             Vec::from_iter(totals.map(|lag| (lag.records, lag.verdict)))
         };
         for limit in 0..50 {

@@ -227,7 +227,7 @@ fn records_that_were_committed_and_then_deleted_during_a_measurement_are_no_loss
     model.offsets[0] = Some(30);
     let later = GroupOffsets {
         group: "g".into(),
-        has_members: true,
+        members: 1,
         offsets: model.inputs().0.remove(0).partitions,
         topics: BTreeMap::new(),
     };
