@@ -5,6 +5,7 @@ mod cloud;
 mod cloud_client;
 mod config;
 mod directory;
+mod google_instance;
 mod http;
 mod proxy;
 #[cfg(any(test, feature = "test-support"))]

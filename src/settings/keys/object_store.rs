@@ -75,7 +75,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
     password("rsm.config.storage.gcs.credentials.json").doc("The key of a Google service account, as JSON."),
     text("rsm.config.storage.gcs.credentials.path").doc("The file with the key of a Google service account."),
     boolean("rsm.config.storage.gcs.credentials.default", "false")
-        .doc("Whether Google's application default credentials are used, as with `milena.tier.credentials=instance`."),
+        .doc("Whether Google's application default credentials are used: the file in `GOOGLE_APPLICATION_CREDENTIALS`, a gcloud login, or else the instance's service account."),
     text("rsm.config.storage.azure.container.name").doc("The Azure Blob Storage container, which must exist."),
     text("rsm.config.storage.azure.account.name").doc("The Azure storage account."),
     text("rsm.config.storage.azure.endpoint.url").doc("The URL of the Azure storage account, if it is not the default."),

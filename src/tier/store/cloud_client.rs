@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, Checksum};
 use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
+use object_store::client::HttpClient;
 use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::{BackoffConfig, RetryConfig};
 
@@ -17,6 +18,7 @@ use milena_net::{Network, SystemNetwork};
 use super::config::{
     AzureCredentials, CloudConfig, GcsCredentials, InvalidStore, S3Credentials, S3Settings, Service,
 };
+use super::google_instance::InstanceTokens;
 use super::http::ConnectionPool;
 
 const ATTEMPTS: u32 = 3;
@@ -63,7 +65,7 @@ pub(super) fn build(
             Arc::new(builder.build().map_err(invalid)?)
         }
         Service::Gcs(credentials) => {
-            let builder = gcs(config, credentials, variables)?;
+            let builder = gcs(config, credentials, &pool, variables)?;
             let builder = builder.with_http_connector(pool).with_retry(retry);
             Arc::new(builder.build().map_err(invalid)?)
         }
@@ -164,6 +166,7 @@ fn required_variable(variables: Variables<'_>, name: &str) -> Result<String, Inv
 fn gcs(
     config: &CloudConfig,
     credentials: &GcsCredentials,
+    pool: &ConnectionPool,
     variables: Variables<'_>,
 ) -> Result<GoogleCloudStorageBuilder, InvalidStore> {
     let mut builder = GoogleCloudStorageBuilder::new().with_bucket_name(&config.bucket);
@@ -174,7 +177,13 @@ fn gcs(
     Ok(match (credentials, named) {
         (GcsCredentials::Json(json), _) => builder.with_service_account_key(json),
         (GcsCredentials::File(path), _) => builder.with_service_account_path(path),
-        (GcsCredentials::Instance, _) | (GcsCredentials::Default, Err(_)) => builder,
+        (GcsCredentials::Instance, _) => {
+            let names = ["GCE_METADATA_HOST", "GCE_METADATA_ROOT", "GCE_METADATA_IP"];
+            let host = names.into_iter().find_map(variables);
+            let tokens = InstanceTokens::new(HttpClient::new(pool.clone()), host.as_deref());
+            builder.with_credentials(Arc::new(tokens))
+        }
+        (GcsCredentials::Default, Err(_)) => builder,
         (GcsCredentials::Environment | GcsCredentials::Default, path) => {
             builder.with_application_credentials(path?)
         }
@@ -211,6 +220,14 @@ fn azure(
         AzureCredentials::SasToken(token) => builder
             .with_credential_type("sas_token")
             .with_config(AzureConfigKey::SasKey, token),
-        AzureCredentials::Instance => builder.with_credential_type("managed_identity"),
+        AzureCredentials::Instance => {
+            if let Ok(id) = variable("AZURE_CLIENT_ID") {
+                builder = builder.with_client_id(id);
+            }
+            if let Ok(endpoint) = variable("IDENTITY_ENDPOINT") {
+                builder = builder.with_msi_endpoint(endpoint);
+            }
+            builder.with_credential_type("managed_identity")
+        }
     })
 }

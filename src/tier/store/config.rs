@@ -109,7 +109,7 @@ pub(super) enum GcsCredentials {
     File(String),
     /// The file that `GOOGLE_APPLICATION_CREDENTIALS` names.
     Environment,
-    /// That file if the variable is set, and otherwise the instance.
+    /// That file if the variable is set, then the gcloud login in `$HOME`, and otherwise the instance.
     Default,
     Instance,
 }

@@ -5,6 +5,7 @@ import json
 import os
 import pathlib
 import threading
+import time
 import urllib.parse
 
 import harness
@@ -27,6 +28,11 @@ class Cloud(http.server.BaseHTTPRequestHandler):
         self.respond(200, b'{"access_token": "issued", "expires_in": 3600}')
 
     def do_GET(self) -> None:
+        url = urllib.parse.urlsplit(self.path)
+        if url.path.endswith("/token"):
+            token_requests.append((url.path, {**dict(urllib.parse.parse_qsl(url.query)), **self.headers}))
+            token = {"access_token": "of-instance", "expires_in": 3600, "expires_on": str(int(time.time()) + 3600)}
+            return self.respond(200, json.dumps(token).encode())
         authorizations.append(self.headers["Authorization"])
         self.respond(403, b"")
 
@@ -65,6 +71,22 @@ with check("Azure Workload Identity exchanges the pod's token"):
     equal(set(authorizations), {"Bearer issued"}, output)
     path, form = token_requests[0]
     equal((path, form["client_id"], form["client_assertion"]), ("/tenant/oauth2/v2.0/token", "client", "projected"))
+
+with check("Google's instance credentials ignore a gcloud login, and one token serves all requests"):
+    token_requests.clear()
+    pathlib.Path(".config/gcloud").mkdir(parents=True)
+    pathlib.Path(".config/gcloud/application_default_credentials.json").write_text(json.dumps(account))
+    host = URL.removeprefix("http://")
+    output = use_bucket([*GCS, "milena.tier.credentials=instance"], HOME=os.getcwd(), GCE_METADATA_HOST=host, GCE_METADATA_IP=host)
+    equal(set(authorizations), {"Bearer of-instance"}, output)
+    equal([(path, {name.lower(): value for name, value in fields.items()}["metadata-flavor"]) for path, fields in token_requests],
+          [("/computeMetadata/v1/instance/service-accounts/default/token", "Google")])
+
+with check("AZURE_CLIENT_ID selects a user-assigned identity of the instance"):
+    token_requests.clear()
+    output = use_bucket([*AZURE[:-1], "milena.tier.credentials=instance"], AZURE_CLIENT_ID="assigned", IDENTITY_ENDPOINT=f"{URL}/token")
+    equal(set(authorizations), {"Bearer of-instance"}, output)
+    equal(token_requests[0][1]["client_id"], "assigned")
 
 with check("a missing variable is named, and no request is sent"):
     has(use_bucket([*GCS, "milena.tier.credentials=environment"]), "GOOGLE_APPLICATION_CREDENTIALS")
