@@ -13,6 +13,9 @@ use milena_telemetry::problems::Problems;
 use milena_wire::model::shown;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// How long a notification waits while the manager's queue is full, as during a boot. Without
+/// `READY=1`, systemd would kill a working broker.
+const SEND_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The notification socket of the service manager, if there is one.
 pub(super) struct ServiceManager(Option<UnixDatagram>);
@@ -79,7 +82,7 @@ fn connect(name: &str) -> std::io::Result<UnixDatagram> {
         None => SocketAddr::from_pathname(name)?,
     };
     let socket = UnixDatagram::unbound()?;
-    socket.set_nonblocking(true)?;
+    socket.set_write_timeout(Some(SEND_TIMEOUT))?;
     socket.connect_addr(&address)?;
     Ok(socket)
 }

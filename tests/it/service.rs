@@ -43,6 +43,41 @@ fn a_node_that_waits_for_its_peers_names_them_and_stops_successfully() {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
+fn readiness_reaches_a_service_manager_whose_queue_is_full() {
+    let dir = tempdir().unwrap();
+    let socket = dir.path().join("notify");
+    let manager = UnixDatagram::bind(&socket).unwrap();
+    manager.set_read_timeout(Some(TIMEOUT)).unwrap();
+    // Each sender can queue only as much as its own buffer holds.
+    let queue_one = || {
+        let other = UnixDatagram::unbound().unwrap();
+        other.set_nonblocking(true).unwrap();
+        other.send_to(b"other", &socket).ok()
+    };
+    let queued = std::iter::from_fn(queue_one).count();
+    let mut command = Command::new(env!("CARGO_BIN_EXE_milena"));
+    command.args(["--override", "listeners=PLAINTEXT://127.0.0.1:0"]);
+    command
+        .env("NOTIFY_SOCKET", &socket)
+        .current_dir(dir.path());
+    let server = Server::from_command(command);
+    // The broker serves clients while its notification waits.
+    let address = server.address("PLAINTEXT").to_string();
+    let mut list = Command::new(env!("CARGO_BIN_EXE_milena"));
+    assert!(
+        list.args(["topics", "list", "-b", &address])
+            .status()
+            .unwrap()
+            .success()
+    );
+    for _ in 0..queued {
+        assert_eq!(receive(&manager), "other");
+    }
+    assert!(receive(&manager).starts_with("READY=1\n"));
+}
+
+#[test]
 fn the_service_notifies_readiness_and_reloads_its_file_on_sighup() {
     let dir = tempdir().unwrap();
     let socket = dir.path().join("notify");
