@@ -49,6 +49,8 @@ ENV MILENA_DEFAULT_LISTENERS=PLAINTEXT://:9092 \
     MILENA_CONFIG_FILES=/mnt/shared/config/server.properties:/bitnami/kafka/config/server.properties:/opt/bitnami/kafka/config/server.properties \
     MILENA_VOLUMES=/bitnami/kafka/data:/kafka/data:/tmp/kraft-combined-logs:/tmp/kafka-logs \
     MILENA_BITNAMI_CONFIG=/bitnami/kafka/config:/opt/bitnami/kafka/config \
-    MILENA_ENV_FILE=/etc/kafka/kafka.properties
+    MILENA_ENV_FILE=/etc/kafka/kafka.properties \
+    MILENA_HEALTH_FILE=/dev/shm/milena-health
 ENTRYPOINT ["/etc/kafka/docker/run"]
-HEALTHCHECK --start-period=1m CMD ["bash", "-c", "exec 3<>/dev/tcp/127.0.0.1/9404 && printf 'GET /health/ready HTTP/1.0\\r\\n\\r\\n' >&3 && read -r _ status _ <&3 && [ \"$status\" = 200 ]"]
+# The first check follows one interval. --start-interval would fail in builders older than Docker 25.
+HEALTHCHECK --interval=3s --retries=30 --start-period=1m CMD ["/etc/kafka/docker/health-check"]

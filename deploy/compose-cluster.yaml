@@ -22,6 +22,8 @@ x-settings: &settings
   KAFKA_DEFAULT_REPLICATION_FACTOR: 3
   KAFKA_MIN_INSYNC_REPLICAS: 2
   KAFKA_MILENA_CONSOLE_LISTENER: 0.0.0.0:9555
+  # For `docker compose exec milena-1 milena …`. The addresses of the HOST listener are valid only on the host.
+  MILENA_BOOTSTRAP_SERVER: localhost:19092
 
 services:
   milena-1:

@@ -4,6 +4,7 @@
 //! precedence, so an explicit key always wins.
 
 mod bitnami;
+pub(super) mod health_file;
 mod secrets;
 mod topics;
 mod volumes;

@@ -13,6 +13,7 @@ use std::net::Ipv4Addr;
 use std::process::ExitCode;
 use std::sync::Arc;
 
+use super::container::health_file;
 use super::service::ServiceManager;
 use super::signals::{HANGUP, StopSignals};
 use super::sources::SourceArguments;
@@ -56,6 +57,7 @@ pub(super) fn run(mut arguments: ServeArguments) -> ExitCode {
         host::end_with_parent();
     }
     log::info!("milena {} is starting", milena_wire::release::description());
+    health_file::write_starting();
     // The configuration derives defaults from the limit.
     milena_platform::process::raise_open_files();
     let mut config = match arguments.sources.read() {
@@ -171,6 +173,7 @@ async fn serve(
     let ready = ready_line(&broker, &config);
     announce(&broker, &ready, config.node.id, sources.env);
     drop(config);
+    health_file::write_ready(broker.http_address());
     manager.ready(&ready);
     let name = loop {
         let (name, _) = tokio::select! {

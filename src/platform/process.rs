@@ -24,6 +24,11 @@ pub fn lower_thread_priority() {
     });
 }
 
+/// Returns the id of the user whose permissions this process has.
+pub fn user_id() -> u32 {
+    rustix::process::geteuid().as_raw()
+}
+
 /// Returns the soft limit on open files, or `None` if unlimited.
 pub fn open_files_limit() -> Option<u64> {
     getrlimit(Resource::Nofile).current

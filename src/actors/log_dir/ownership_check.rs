@@ -115,16 +115,18 @@ pub enum DirectoryRefused {
     Storage(#[from] StorageError),
 }
 
-fn advice_for(error: &StorageError) -> &'static str {
+fn advice_for(error: &StorageError) -> String {
     match error {
         StorageError::OutOfSpace { .. } => {
             "; free a few MiB on its file system or enlarge that, but delete no file of the broker"
+                .to_owned()
         }
         // The description has the advice.
-        StorageError::Corrupt { .. } => "",
-        _ => {
-            "; let the broker's user write there (in the container image, chown it to 1000), or change `log.dirs`"
-        }
+        StorageError::Corrupt { .. } => String::new(),
+        _ => format!(
+            "; let the broker's user write there, for example with `chown -R {}`, or change `log.dirs`",
+            milena_platform::process::user_id()
+        ),
     }
 }
 
