@@ -4,6 +4,7 @@
 //! cannot reach the addresses that their peers advertise.
 
 use std::process::ExitCode;
+use std::time::Duration;
 
 use clap::Args;
 use serde_json::{Value, json};
@@ -24,7 +25,8 @@ pub(super) struct ApiVersionsArguments {
 
 /// Runs `milena broker-api-versions`.
 pub(super) fn run(arguments: &ApiVersionsArguments) -> ExitCode {
-    session::run(&arguments.session, &[], async |session| {
+    // Health checks use Kafka's script because it fails at once.
+    session::run_waiting(&arguments.session, &[], Duration::ZERO, async |session| {
         let nodes = session.admin.describe_cluster(false).await?.nodes;
         let client = session.client_with_default("default.api.timeout.ms", TIMEOUT_MS)?;
         let mut known = client.admin()?.api_versions().await?;

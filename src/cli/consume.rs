@@ -9,6 +9,7 @@ mod decoding;
 mod format;
 mod start;
 mod template;
+mod topics;
 mod watchdog;
 
 use std::cell::Cell;
@@ -23,8 +24,9 @@ use self::bounds::{END_CHECK_INTERVAL, Ends};
 use self::decoding::{Decoding, Need};
 pub(super) use self::format::Formatter;
 use self::start::Position;
+use self::topics::Selected;
+pub(super) use self::topics::require_topic;
 use self::watchdog::{Interruption, Watchdog, partitions_of};
-use super::selection::{missing, select};
 use super::session::{self, Done, Failure, Session, SessionArguments};
 use super::signals::{StopSignals, unless_interrupted};
 use crate::client_properties::properties_of;
@@ -228,7 +230,7 @@ pub(super) fn run(mut arguments: ConsumeArguments) -> ExitCode {
 }
 
 fn consume(arguments: &ConsumeArguments) -> ExitCode {
-    session::run(&arguments.session, &[], async |session| {
+    session::run_consumer(&arguments.session, arguments.timeout_ms, async |session| {
         let filter = arguments.filter()?;
         let formatter = arguments.formatting.formatter(session, filter.is_some())?;
         // With an explicit start, end or filter, no group's offsets are changed, even if the config file
@@ -243,11 +245,11 @@ fn consume(arguments: &ConsumeArguments) -> ExitCode {
             || arguments.since.or(until).is_some()
             || arguments.last.is_some();
         let has_group = arguments.group.is_some() || session.has_setting("group.id") && !has_range;
-        let topics = arguments.topics(session, has_group).await?;
+        let Selected { topics, are_new } =
+            unless_interrupted(arguments.topics(session, has_group)).await??;
         let mut settings = arguments.settings(has_group);
         // All records of a topic that is created later are new.
-        let awaits_topic = topics.is_empty() && arguments.topic.is_some();
-        let earliest = awaits_topic.then_some(("auto.offset.reset", "earliest"));
+        let earliest = are_new.then_some(("auto.offset.reset", "earliest"));
         // Each corrupt offset takes a fetch, which waits for the previous one.
         let wait = (
             "fetch.max.wait.ms",
@@ -286,26 +288,6 @@ fn consume(arguments: &ConsumeArguments) -> ExitCode {
         session.note(&format!("Processed a total of {count} messages"));
         result.map(drop)
     })
-}
-
-/// Describes a topic without creating it. If it does not exist, the inner error says so.
-pub(super) async fn find_topic(
-    session: &Session,
-    name: &str,
-) -> Result<Result<TopicDescription, String>, Failure> {
-    let mut described = session.admin.describe_topics(vec![name.to_owned()]).await?;
-    match described.remove(name) {
-        Some(Ok(topic)) => Ok(Ok(topic)),
-        Some(Err(error)) if error.code() != Some(ErrorCode::UnknownTopicOrPartition) => {
-            Err(format!("topic {name}: {error}").into())
-        }
-        _ => Ok(Err(missing("topic", name, &topic_names(session).await?))),
-    }
-}
-
-async fn topic_names(session: &Session) -> Result<Vec<String>, ClientError> {
-    let topics = session.admin.list_topics().await?;
-    Ok(topics.into_iter().map(|topic| topic.name).collect())
 }
 
 impl ConsumeArguments {
@@ -400,42 +382,6 @@ impl ConsumeArguments {
             consumer.seek(&tp, Offset(offset)).await?;
         }
         Ok(())
-    }
-
-    /// Returns the selected topics, each with only its selected partitions. A group without an end
-    /// also reads topics that are created later, so for it the result may be empty.
-    async fn topics(
-        &self,
-        session: &Session,
-        has_group: bool,
-    ) -> Result<Vec<TopicDescription>, Failure> {
-        let may_wait = has_group && !self.has_end();
-        let mut topics = match (&self.topic, &self.include) {
-            (Some(name), _) => match find_topic(session, name).await? {
-                Err(missing) if may_wait => {
-                    super::warn(&missing);
-                    session.note("waiting until the topic is created");
-                    return Ok(Vec::new());
-                }
-                topic => vec![topic?],
-            },
-            _ if may_wait => return Ok(Vec::new()),
-            (_, pattern) => {
-                let pattern = pattern.as_deref().unwrap_or(".*");
-                let names = select(topic_names(session).await?, pattern)?;
-                let described = session.admin.describe_topics(names).await?;
-                described.into_values().collect::<Result<_, _>>()?
-            }
-        };
-        for topic in &mut topics {
-            let partitions = &mut topic.partitions;
-            partitions.retain(|it| self.partition.is_none_or(|number| number == it.partition));
-        }
-        match (partitions_of(&topics).is_empty(), self.partition) {
-            (true, Some(number)) => Err(format!("partition {number} does not exist").into()),
-            (true, None) => Err("no topic matches".into()),
-            _ => Ok(topics),
-        }
     }
 }
 

@@ -235,6 +235,12 @@ pub(super) fn script_name(program: &Path) -> Option<&str> {
     Some(stem.unwrap_or(name))
 }
 
+/// Returns whether this process was started under the name of one of Kafka's scripts.
+pub(super) fn is_running_as_script() -> bool {
+    let program = std::env::args_os().next().unwrap_or_default();
+    script(Path::new(&program)).is_ok_and(|command| !command.is_empty())
+}
+
 /// Returns the command for a program name; it is empty unless that is the name of one of Kafka's
 /// scripts.
 fn script(program: &Path) -> Result<&'static [&'static str], String> {

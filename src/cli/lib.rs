@@ -11,6 +11,7 @@ mod client_metrics;
 mod client_properties;
 mod cluster;
 mod configs;
+mod connection_watch;
 mod consume;
 mod container;
 mod daemon;

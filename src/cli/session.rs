@@ -13,14 +13,18 @@ use std::io::{IsTerminal as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 
+use super::connection_watch::ConnectionWatch;
+use super::kafka_scripts::is_running_as_script;
+use super::signals::unless_interrupted;
 use super::table::Table;
 use super::terminal::{HEADER, escape_controls, escape_json_controls, styled};
 use super::{fail, foreign_settings, java_options, warn};
-use crate::client_properties::{CONTROLLERS, SERVERS, address, last_value};
+use crate::client_properties::{CONTROLLERS, SERVERS, last_value};
 use crate::client_properties::{properties_of, read_file, warn_about_ignored};
 use crate::profiles::{self, AddressSource};
 use milena_client::{Admin, Client, ClientError};
@@ -32,6 +36,10 @@ use milena_wire::model::shown;
 
 /// How long to wait for the first broker. This is enough for one that has just been started.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long Kafka's tools wait for it. Start-up scripts run them before the broker is ready.
+const SCRIPT_CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
+/// A wait that no process outlasts, and whose deadline does not overflow.
+const UNLIMITED: Duration = Duration::from_secs(u32::MAX as u64);
 
 /// The exit status for a rejected or failed request.
 const FAILED: u8 = 1;
@@ -250,19 +258,16 @@ impl SessionArguments {
         Ok((settings, source))
     }
 
-    /// Creates a client with `more` applied on top of the settings, and with `wait` waits until a
-    /// broker responds.
-    async fn connect(
-        &self,
-        more: &[(&str, String)],
-        wait: Option<Duration>,
-    ) -> Result<Session, Failure> {
+    /// Creates a client with `more` applied on top of the settings, and waits until a broker
+    /// responds.
+    async fn connect(&self, more: &[(&str, String)], wait: Wait) -> Result<Session, Failure> {
         let (given, source) = self.settings()?;
         let mut settings: Vec<(&str, &str)> = given.iter().map(|(k, v)| (&**k, &**v)).collect();
         settings.extend(more.iter().map(|(key, value)| (*key, &**value)));
-        let client = Client::with(&settings)?;
+        let watch = ConnectionWatch::default();
+        let client = Client::over(Arc::new(watch.clone()), &settings)?;
         let admin = client.admin()?;
-        if let Some(wait) = wait {
+        if let Some(wait) = wait.duration(&client) {
             admin.connect(wait).await.map_err(|error| {
                 let status = status(&error);
                 let tried = wait.as_secs();
@@ -272,6 +277,7 @@ impl SessionArguments {
                 };
                 Failure { message, status }
             })?;
+            watch.enable();
         }
         Ok(Session {
             client,
@@ -282,6 +288,32 @@ impl SessionArguments {
             status: Cell::new(0),
             has_printed: Cell::new(false),
         })
+    }
+}
+
+/// How long a command waits for the first broker.
+#[derive(Clone, Copy)]
+enum Wait {
+    /// The command needs no broker.
+    Never,
+    Usual,
+    /// This long, if that is longer than [`CONNECT_TIMEOUT`].
+    For(Duration),
+}
+
+impl Wait {
+    fn duration(self, client: &Client) -> Option<Duration> {
+        let wait = match self {
+            Wait::Never => return None,
+            Wait::For(wait) => wait,
+            Wait::Usual if is_running_as_script() => {
+                let timeout = client.setting("default.api.timeout.ms");
+                let timeout = timeout.and_then(|ms| ms.parse().ok());
+                timeout.map_or(SCRIPT_CONNECT_TIMEOUT, Duration::from_millis)
+            }
+            Wait::Usual => CONNECT_TIMEOUT,
+        };
+        Some(wait.max(CONNECT_TIMEOUT))
     }
 }
 
@@ -306,22 +338,32 @@ pub(super) fn run(
     more: &[(&str, String)],
     command: impl AsyncFnOnce(&Session) -> Done,
 ) -> ExitCode {
-    run_waiting(arguments, more, CONNECT_TIMEOUT, command)
+    execute(arguments, more, Wait::Usual, boxed(command))
 }
 
-/// Like [`run`], but waits for the first broker for `wait` if that is longer than usual.
+/// Like [`run`], but waits for the first broker for `wait`, and at least a few seconds.
 pub(super) fn run_waiting(
     arguments: &SessionArguments,
     more: &[(&str, String)],
     wait: Duration,
     command: impl AsyncFnOnce(&Session) -> Done,
 ) -> ExitCode {
-    execute(
-        arguments,
-        more,
-        Some(wait.max(CONNECT_TIMEOUT)),
-        boxed(command),
-    )
+    execute(arguments, more, Wait::For(wait), boxed(command))
+}
+
+/// Like [`run`], for a consumer. Under the name of Kafka's script, it waits for the first broker
+/// for `timeout_ms`, or else without a limit.
+pub(super) fn run_consumer(
+    arguments: &SessionArguments,
+    timeout_ms: Option<u64>,
+    command: impl AsyncFnOnce(&Session) -> Done,
+) -> ExitCode {
+    let wait = if is_running_as_script() {
+        Wait::For(timeout_ms.map_or(UNLIMITED, Duration::from_millis))
+    } else {
+        Wait::Usual
+    };
+    execute(arguments, &[], wait, boxed(command))
 }
 
 /// Like [`run`], for a command that needs no broker.
@@ -329,7 +371,7 @@ pub(super) fn run_unconnected(
     arguments: &SessionArguments,
     command: impl AsyncFnOnce(&Session) -> Done,
 ) -> ExitCode {
-    execute(arguments, &[], None, boxed(command))
+    execute(arguments, &[], Wait::Never, boxed(command))
 }
 
 /// A command behind a box, so that all commands share one copy of the runtime's loop.
@@ -342,7 +384,7 @@ fn boxed<'a>(command: impl AsyncFnOnce(&Session) -> Done + 'a) -> Command<'a> {
 fn execute(
     arguments: &SessionArguments,
     more: &[(&str, String)],
-    wait: Option<Duration>,
+    wait: Wait,
     command: Command<'_>,
 ) -> ExitCode {
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -353,7 +395,12 @@ fn execute(
         Err(error) => return fail(&format!("cannot start the async runtime: {error}")),
     };
     let ended = runtime.block_on(async {
-        let session = Rc::new(arguments.connect(more, wait).await?);
+        let connected = arguments.connect(more, wait);
+        let session = Rc::new(match wait {
+            // The first process of a container ignores the signals that it does not handle.
+            Wait::For(UNLIMITED) => unless_interrupted(connected).await??,
+            _ => connected.await?,
+        });
         let done = command(Rc::clone(&session)).await;
         done.map_err(|failure| session.adjust_status(failure))?;
         Ok(session.status.get())
@@ -408,7 +455,12 @@ impl Session {
     /// Names the cluster on standard error, before a change that cannot be undone. A script that
     /// gives the address itself gets the same output as from Kafka's tools.
     pub(super) fn name_cluster(&self) {
-        let address = address(&self.settings).unwrap_or_default();
+        let key = if self.is_to_controllers() {
+            CONTROLLERS
+        } else {
+            SERVERS
+        };
+        let address = self.client.setting(key).unwrap_or_default();
         match &self.source {
             AddressSource::CommandLine if !std::io::stderr().is_terminal() => {}
             AddressSource::CommandLine => self.note(&format!("cluster: {address}")),

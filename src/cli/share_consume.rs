@@ -10,7 +10,7 @@ use std::time::Duration;
 use clap::Args;
 use tokio::time::Instant;
 
-use super::consume::{AUTO_CREATE, Formatter, FormatterArguments, find_topic, is_still_open};
+use super::consume::{AUTO_CREATE, Formatter, FormatterArguments, is_still_open, require_topic};
 use super::session::{self, Done, Failure, Session, SessionArguments};
 use super::signals::{StopSignals, unless_interrupted};
 use super::warn;
@@ -54,10 +54,10 @@ pub(super) struct ShareConsumeArguments {
 
 /// Runs `milena share-consume`.
 pub(super) fn run(arguments: &ShareConsumeArguments) -> ExitCode {
-    session::run(&arguments.session, &[], async |session| {
+    session::run_consumer(&arguments.session, arguments.timeout_ms, async |session| {
         let formatter = arguments.formatting.formatter(session, false)?;
         if !session.has_setting(AUTO_CREATE) {
-            find_topic(session, &arguments.topic).await??;
+            require_topic(session, &arguments.topic).await?;
         }
         let consumer = arguments.consumer(session)?;
         consumer.subscribe([&arguments.topic]).await?;

@@ -162,6 +162,12 @@ impl Client {
         };
         Ok(Client { settings, context })
     }
+
+    /// Returns the value of a setting, with its references to config providers resolved.
+    #[doc(hidden)]
+    pub fn setting(&self, key: &str) -> Option<&str> {
+        self.settings.text(key)
+    }
 }
 
 impl std::fmt::Debug for Client {

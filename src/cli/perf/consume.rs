@@ -75,9 +75,11 @@ impl ConsumerRebalanceListener for JoinTimer {
 
 /// Runs `milena perf consume`.
 pub(super) fn run(arguments: &PerfConsumeArguments) -> ExitCode {
-    session::run(&arguments.session, &[], async |session| {
-        read(session, arguments).await
-    })
+    session::run_consumer(
+        &arguments.session,
+        Some(arguments.timeout),
+        async |session| read(session, arguments).await,
+    )
 }
 
 /// A snapshot of the counters.

@@ -84,7 +84,7 @@ impl ConsumerRebalanceListener for EventListener {
 
 /// Runs `milena verifiable-consumer`.
 pub(crate) fn run(arguments: &VerifiableConsumerArguments) -> ExitCode {
-    session::run(&arguments.session, &[], async |session| {
+    session::run_consumer(&arguments.session, None, async |session| {
         let consumer = session.client.consumer(&arguments.settings())?;
         let result = read(arguments, &consumer).await;
         let timeout = Duration::from_millis(arguments.close_timeout);
