@@ -71,6 +71,8 @@ bindAddress: 0.0.0.0
 networkPolicy: true
 # Permits an upgrade that stops a second node while one is not ready.
 allowDegradedUpgrade: false
+# Stops all nodes, and starts a pod RELEASE-recovery-ID without a broker on the volume of each listed node.
+recovery: []
 
 tls:
   # A Secret with tls.crt, tls.key and ca.crt. It enables TLS on all Kafka listeners, and is reloaded when it changes.

@@ -7,6 +7,11 @@
 {{- if or (gt $voters (int .Values.nodes)) (and (lt $voters 3) (gt (int .Values.nodes) 1)) }}
   {{- fail (printf "nodes is %v and voters is %d; use one node, or at least as many as three or five voters" .Values.nodes $voters) }}
 {{- end }}
+{{- range .Values.recovery }}
+  {{- if ge (int .) (int $.Values.nodes) }}
+    {{- fail (printf "recovery names node %v, but nodes is %v; the ids start at 0" . $.Values.nodes) }}
+  {{- end }}
+{{- end }}
 {{- range keys (include "milena.selector" . | fromYaml) }}
   {{- if hasKey ($.Values.podLabels | default dict) . }}
     {{- fail (printf "podLabels cannot set %s, by which the chart selects its pods" .) }}
