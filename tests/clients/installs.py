@@ -10,9 +10,8 @@ import shutil
 import socket
 import subprocess
 import sys
-import tempfile
 
-from harness import CACHE, kafka, stores
+from harness import CACHE, kafka, releases, stores
 
 HERE = pathlib.Path(__file__).resolve().parent
 SUITES_DIR = HERE / "suites"
@@ -22,7 +21,6 @@ PYTHONPATH = f"{SUITES_DIR}:{HERE}"
 PYTHON_PACKAGES = ["confluent-kafka==2.16.1", "kafka-python==3.0.12", "aiokafka==0.14.0", "lz4==4.4.5", "python-snappy==0.7.3",
                    "zstandard==0.25.0", "cramjam==2.14.0"]
 KAFKAJS = "2.2.4"
-PREVIOUS_RELEASE = "0116a68b"
 
 # Server settings that suites need; all others keep their defaults. {data} expands to the server's DATA_DIR.
 # Session timeouts are short enough for a check to wait for them.
@@ -41,7 +39,7 @@ RANDOM_REQUESTS = [*OPEN_AUTHORIZER, *QUICK_LAG, "super.users=User:ANONYMOUS", "
 # The suites of `run --core`. `run --rest` runs the other entries of SUITES.
 CORE = ["librdkafka", "java", "durability", "failover", "transactions"]
 # Suites that need a cluster, and suites that talk to a single broker regardless of leadership.
-FOR_CLUSTERS = ["health", "lag-cluster", "failover", "rolling", "membership", "controllers", "share-cluster", "random-requests-cluster"]
+FOR_CLUSTERS = ["health", "dashboard", "lag-cluster", "failover", "rolling", "membership", "controllers", "share-cluster", "random-requests-cluster"]
 FOR_ONE_BROKER = ["lag", "problems", "unattended", "operations", "ephemeral", "dual-stack", "recovery", "runbooks", "ask", "waits", "importing", "mirrors", "sasl", "tls", "logins", "commands", "console", "tiering",
                   "tier-stores", "cloud-identities", "tier-recovery", "hold", "healing", "slowness", "access", "console-access", "registry", "random-requests"]
 # Checks that assume a single broker, by suite. They are skipped on a cluster.
@@ -80,6 +78,8 @@ OVERRIDES = {
     "lag": [*QUICK_LAG, "remote.log.storage.system.enable=true", "milena.tier.directory={data}-tier",
             "remote.log.manager.task.interval.ms=500"],
     "lag-cluster": QUICK_LAG,
+    "dashboard": [*QUICK_LAG, "remote.log.storage.system.enable=true", "milena.tier.directory=../tier",
+                  "remote.log.manager.task.interval.ms=500"],
     "client-metrics": ["group.initial.rebalance.delay.ms=0", "offsets.topic.num.partitions=1"],
     **dict.fromkeys(["share", "share-cluster"], [
         *OPEN_AUTHORIZER, "group.share.min.heartbeat.interval.ms=200", "group.share.heartbeat.interval.ms=200",
@@ -159,13 +159,13 @@ def kcat():
     return [sys.executable, str(SUITES_DIR / "kcat.py")], {}
 
 
-def alerts() -> tuple[list[str], dict[str, str]]:
-    """Unpack promtool from Debian's package. Installing the package would start a Prometheus server."""
+def of_prometheus(name: str) -> str:
+    """Unpack prometheus or promtool from Debian's package. Installing the package would start a Prometheus server."""
     home = CACHE / "prometheus"
-    promtool = shutil.which("promtool") or str(home / "usr/bin/promtool")
-    # Debian 13 has moved it to a package of its own.
+    program = shutil.which(name) or str(home / "usr/bin" / name)
+    # Debian 13 has moved promtool to a package of its own.
     for package in ("prometheus", "promtool"):
-        if os.path.exists(promtool):
+        if os.path.exists(program):
             break
         needs("apt-get")
         home.mkdir(parents=True, exist_ok=True)
@@ -175,7 +175,15 @@ def alerts() -> tuple[list[str], dict[str, str]]:
             quiet(["apt-get", "update", "-qq"])
             quiet(["apt-get", "download", package], cwd=home)
         quiet(["dpkg-deb", "--extract", str(max(home.glob(f"{package}_*.deb"))), str(home)])
-    return [sys.executable, str(SUITES_DIR / "alerts.py")], {"PROMTOOL": promtool}
+    return program
+
+
+def alerts() -> tuple[list[str], dict[str, str]]:
+    return [sys.executable, str(SUITES_DIR / "alerts.py")], {"PROMTOOL": of_prometheus("promtool")}
+
+
+def dashboard() -> tuple[list[str], dict[str, str]]:
+    return [python(), str(SUITES_DIR / "dashboard.py")], {"PROMETHEUS": of_prometheus("prometheus")}
 
 
 def console(script: str = "console.py") -> tuple[list[str], dict[str, str]]:
@@ -356,6 +364,13 @@ def dual_stack() -> tuple[list[str], dict[str, str]]:
     return ["unshare", "--map-root-user", "--mount", *command], environment
 
 
+def cloud_identities() -> tuple[list[str], dict[str, str]]:
+    """The suite gets a network namespace, so that a fault cannot send a request to a real metadata service."""
+    debian("ip", "iproute2")
+    isolated = ["unshare", "--map-root-user", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "-"]
+    return [*isolated, python(), str(SUITES_DIR / "cloud_identities.py")], {}
+
+
 def healing() -> tuple[list[str], dict[str, str]]:
     debian("faketime")
     return with_volumes("healing.py")
@@ -433,15 +448,7 @@ def connect():
 
 
 def upgrade() -> tuple[list[str], dict[str, str]]:
-    """Build the previous release from the repository's history. Its binary stays in the cache."""
-    binary = CACHE / f"milena-{PREVIOUS_RELEASE}"
-    if not binary.exists():
-        with tempfile.TemporaryDirectory() as source:
-            quiet(["git", "archive", "--output", f"{source}/source.tar", PREVIOUS_RELEASE], cwd=HERE.parents[1])
-            quiet(["tar", "-xf", "source.tar"], cwd=source)
-            build(["cargo", "build", "--locked", "--release", "--target-dir=target"], cwd=source)
-            shutil.move(f"{source}/target/release/milena", binary)
-    return [python(), str(SUITES_DIR / "upgrade.py")], {"PREVIOUS_BIN": str(binary)}
+    return [python(), str(SUITES_DIR / "upgrade.py")], {"PREVIOUS_BIN": str(releases.previous_binary())}
 
 
 # The longest suites come first, so that concurrent runs end together.
@@ -460,7 +467,7 @@ SUITES = {
     "tiering": tiering,
     "problems": problems,
     "tier-stores": tier_stores,
-    "cloud-identities": script("cloud_identities"),
+    "cloud-identities": cloud_identities,
     "tier-recovery": lambda: streams("tier_recovery"),
     "quotas": with_jars("quotas"),
     "java": java,
@@ -474,6 +481,7 @@ SUITES = {
     "membership": with_jars("membership"),
     "operations": script("operations"),
     "health": script("health"),
+    "dashboard": dashboard,
     "lag-cluster": script("lag"),
     "lag": script("lag"),
     "acls": with_jars("acls"),

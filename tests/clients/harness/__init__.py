@@ -2,7 +2,7 @@
 
 It needs only the standard library, and is independent of the released package in python/. Its failures are RuntimeErrors.
 """
-from . import kafka, reruns, stores
+from . import kafka, releases, reruns, stores
 from .brokers import Broker, Cluster, Kafka, Milena, Node, form, panics, start
 from .commands import Result, milena, run
 from .files import list_files
@@ -15,5 +15,5 @@ from .waiting import RerunnableTimeout, WaitTimeout, wait_for_value, wait_until
 __all__ = [
     "API_VERSIONS", "CACHE", "CONSOLE", "DIRECT", "MONITORING", "ROOT", "Broker", "Cluster", "Kafka", "Milena", "Node", "Process",
     "RerunnableTimeout", "Result", "WaitTimeout", "form", "free_port", "http", "kafka", "list_files", "milena", "milena_binary", "panics",
-    "proc_status", "read_url", "reruns", "retry_read", "run", "start", "stores", "wait_for_value", "wait_until",
+    "proc_status", "read_url", "releases", "reruns", "retry_read", "run", "start", "stores", "wait_for_value", "wait_until",
 ]

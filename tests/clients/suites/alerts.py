@@ -1,5 +1,4 @@
-"""Checks the shipped alert rules and the dashboard's queries with Prometheus' promtool."""
-import json
+"""Checks the shipped alert rules with Prometheus' promtool."""
 import os
 import pathlib
 import re
@@ -20,12 +19,5 @@ with check("every alert rule has a test, and the tests pass"):
     for name in re.findall(r"alert: (\w+)", (CONFIG / "prometheus-alerts.yaml").read_text()):
         true(f"alertname: {name}\n" in tests.read_text(), f"{name} has no test")
     promtool("test", "rules", str(tests))
-
-with check("every query of the dashboard is valid PromQL"):
-    panels = json.loads((CONFIG / "grafana-dashboard.json").read_text())["panels"]
-    queries = [target["expr"] for panel in panels for target in panel.get("targets", [])]
-    rules = [{"record": f"query_{n}", "expr": re.sub(r"\$__\w+", "1m", query)} for n, query in enumerate(queries)]
-    pathlib.Path("queries.yaml").write_text(json.dumps({"groups": [{"name": "dashboard", "rules": rules}]}))
-    promtool("check", "rules", "queries.yaml")
 
 finish()
