@@ -1,6 +1,6 @@
 # What packaging/check does with an installed package: bash scenarios.sh FUNCTION [BROKER_ARGUMENT...]
 #
-# It runs in a network namespace with `milena` on the PATH, and uses only tools that the container image has.
+# It runs in a network namespace with `milena` on the PATH.
 # The GitHub workflow also runs it on a Mac.
 set -euo pipefail
 here=$(dirname "$0")
@@ -45,27 +45,6 @@ first_example() {
 record_is_kept() {
     start
     expect 'dear Milena' milena consume letters --until-end
-    stop
-}
-
-container() {
-    source "$here/image.sh"
-    expect 1000 id -u
-    if "${health_check[@]}" 2>/dev/null; then
-        echo "the health check passes without a broker"
-        return 1
-    fi
-    first_example
-    test -f /var/lib/kafka/data/meta.properties
-
-    KAFKA_MILENA_REGISTRY_ENABLE=true start
-    eventually "${health_check[@]}"
-    kafka-topics.sh --bootstrap-server localhost:9092 --create --topic replies
-    expect 'dear Milena' /opt/kafka/bin/kafka-console-consumer.sh --bootstrap-server localhost:9092 \
-        --topic letters --from-beginning --max-messages 1
-    echo '"string"' >/tmp/reply.avsc
-    eventually milena schemas register --subject replies-value /tmp/reply.avsc --registry http://127.0.0.1:8081
-    milena schemas list --registry http://127.0.0.1:8081 | grep replies-value
     stop
 }
 

@@ -1,4 +1,4 @@
-"""etcd and Kubernetes' API server, controllers and scheduler on loopback, with six registered workers in three zones."""
+"""etcd and Kubernetes' API server, controllers and scheduler."""
 import json
 import os
 import secrets
@@ -7,12 +7,14 @@ import urllib.request
 from pathlib import Path
 from typing import Any
 
+import isolation
 from harness import Process, run, wait_until
 
 Object = dict[str, Any]
-SERVER = "https://127.0.0.1:6443"
+ADDRESS = "10.244.0.1"
+SERVICES = "10.96.0.0/16"
+SERVER = f"https://{ADDRESS}:6443"
 NAMESPACE = "shop"
-CONTROLLERS = "statefulset,disruption,garbagecollector,serviceaccount,persistentvolume-binder,pvc-protection"
 
 
 def kubectl(*arguments: object, status: int | None = 0, stdin: str | None = None) -> str:
@@ -20,7 +22,8 @@ def kubectl(*arguments: object, status: int | None = 0, stdin: str | None = None
 
 
 def create(kind: str, name: str, **fields: object) -> None:
-    kubectl("create", "-f", "-", stdin=json.dumps({"apiVersion": "v1", "kind": kind, "metadata": {"name": name}, **fields}))
+    """Create an object, or replace its fields."""
+    kubectl("apply", "-f", "-", stdin=json.dumps({"apiVersion": "v1", "kind": kind, "metadata": {"name": name}, **fields}))
 
 
 def certificate(stem: Path, names: str, *options: object) -> None:
@@ -33,7 +36,7 @@ class ControlPlane:
     def __init__(self, home: Path) -> None:
         self.home = home
         self.token = secrets.token_hex()
-        certificate(home / "api", "IP:127.0.0.1")
+        certificate(home / "api", f"IP:{ADDRESS}")
         self.tls = ssl.create_default_context(cafile=home / "api.crt")
         (home / "tokens").write_text(f"{self.token},test,test,system:masters\n")
         os.environ["KUBECONFIG"] = str(home / "kubeconfig")
@@ -42,15 +45,15 @@ class ControlPlane:
         kubectl("config", "set-context", "test", "--cluster=test", "--user=test", f"--namespace={NAMESPACE}")
         kubectl("config", "use-context", "test")
 
-        self.launch("etcd --data-dir=etcd --unsafe-no-fsync")
-        self.launch("""kube-apiserver --etcd-servers=http://127.0.0.1:2379 --bind-address=127.0.0.1 --advertise-address=127.0.0.1
-            --endpoint-reconciler-type=none --service-cluster-ip-range=10.0.0.0/24 --token-auth-file=tokens
+        self.launch(f"etcd --data-dir={isolation.STATE}/etcd --unsafe-no-fsync")
+        self.launch(f"""kube-apiserver --etcd-servers=http://127.0.0.1:2379 --bind-address={ADDRESS} --advertise-address={ADDRESS}
+            --service-cluster-ip-range={SERVICES} --token-auth-file=tokens --kubelet-preferred-address-types=InternalIP
             --tls-cert-file=api.crt --tls-private-key-file=api.key --service-account-issuer=test
             --service-account-key-file=api.key --service-account-signing-key-file=api.key
-            --disable-admission-plugins=TaintNodesByCondition --feature-gates=PodTopologyLabelsAdmission=true""")
+            --feature-gates=PodTopologyLabelsAdmission=true""")
         wait_until("the API server is ready", lambda: kubectl("get", "--raw=/readyz", status=None) == "ok", every=1)
         common = "--kubeconfig=kubeconfig --leader-elect=false --secure-port=0"
-        self.launch(f"kube-controller-manager {common} --controllers={CONTROLLERS} --pvclaimbinder-sync-period=1s")
+        self.launch(f"kube-controller-manager {common} --pvclaimbinder-sync-period=1s")
         self.launch(f"kube-scheduler {common}")
         populate()
 
@@ -70,10 +73,6 @@ class ControlPlane:
 def populate() -> None:
     kubectl("create", "namespace", NAMESPACE)
     kubectl("label", "namespace", NAMESPACE, "pod-security.kubernetes.io/enforce=restricted")
-    for number, zone in enumerate("aabcbc"):
-        name = f"worker-{number}"
-        create("Node", name, status={"capacity": {"cpu": "8", "memory": "32Gi", "pods": "10"}})
-        kubectl("label", "node", name, f"kubernetes.io/hostname={name}", f"topology.kubernetes.io/zone={zone}")
     create("StorageClass", "standard", apiVersion="storage.k8s.io/v1", provisioner="test", allowVolumeExpansion=True)
     kubectl("annotate", "storageclass", "standard", "storageclass.kubernetes.io/is-default-class=true")
     # These substitutes for the Prometheus Operator's definitions accept any fields.
