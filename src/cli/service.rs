@@ -5,6 +5,7 @@
 
 use std::convert::Infallible;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
@@ -13,19 +14,54 @@ use milena_telemetry::problems::Problems;
 use milena_wire::model::shown;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// How long a notification waits while the manager's queue is full, as during a boot. Without
-/// `READY=1`, systemd would kill a working broker.
-const SEND_TIMEOUT: Duration = Duration::from_secs(60);
+/// The number of notifications that can wait for the manager.
+const PENDING_MAX: usize = 64;
+/// How long an exiting broker waits for the manager to take the last ones.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The notification socket of the service manager, if there is one.
-pub(super) struct ServiceManager(Option<UnixDatagram>);
+/// The link to the service manager, if there is one.
+pub(super) struct ServiceManager(Option<Notifier>);
+
+/// A thread that sends the notifications. It waits while the manager's queue is full, as during a
+/// boot, because systemd kills a broker whose `READY=1` was dropped.
+struct Notifier {
+    pending: SyncSender<String>,
+    /// Disconnects when the thread has ended.
+    ended: Receiver<Infallible>,
+}
+
+impl Notifier {
+    fn start(socket: UnixDatagram) -> std::io::Result<Notifier> {
+        let (pending, states) = sync_channel::<String>(PENDING_MAX);
+        let (running, ended) = sync_channel(0);
+        let send = move || {
+            for state in states {
+                if let Err(error) = socket.send(state.as_bytes()) {
+                    log::warn!("cannot send {state} to the service manager: {error}");
+                }
+            }
+            drop(running);
+        };
+        let thread = std::thread::Builder::new().name("milena-notify".to_owned());
+        thread.spawn(send).map(|_| Notifier { pending, ended })
+    }
+}
+
+impl Drop for ServiceManager {
+    fn drop(&mut self) {
+        if let Some(Notifier { pending, ended }) = self.0.take() {
+            drop(pending);
+            let _ = ended.recv_timeout(FLUSH_TIMEOUT);
+        }
+    }
+}
 
 impl ServiceManager {
     /// Connects to NOTIFY_SOCKET, if it is set.
     pub(super) fn of_environment() -> ServiceManager {
         let name = std::env::var("NOTIFY_SOCKET").ok();
-        ServiceManager(name.and_then(|name| match connect(&name) {
-            Ok(socket) => Some(socket),
+        ServiceManager(name.and_then(|name| match connect(&name).and_then(Notifier::start) {
+            Ok(notifier) => Some(notifier),
             Err(error) => {
                 log::warn!("cannot connect to the service manager's socket {name}; notifications are disabled: {error}");
                 None
@@ -67,8 +103,8 @@ impl ServiceManager {
     }
 
     fn notify(&self, state: &str) {
-        if let Some(socket) = &self.0
-            && let Err(error) = socket.send(state.as_bytes())
+        if let Some(notifier) = &self.0
+            && let Err(error) = notifier.pending.try_send(state.to_owned())
         {
             log::warn!("cannot send {state} to the service manager: {error}");
         }
@@ -82,7 +118,6 @@ fn connect(name: &str) -> std::io::Result<UnixDatagram> {
         None => SocketAddr::from_pathname(name)?,
     };
     let socket = UnixDatagram::unbound()?;
-    socket.set_write_timeout(Some(SEND_TIMEOUT))?;
     socket.connect_addr(&address)?;
     Ok(socket)
 }
