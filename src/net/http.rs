@@ -240,7 +240,9 @@ impl Server {
         }
         let extensions = &extensions;
         let deadline = &Cell::new(Instant::now() + RESPONSE_TIMEOUT);
+        let has_request = &Cell::new(false);
         let service = service_fn(move |mut request: hyper::Request<Incoming>| async move {
+            has_request.set(true);
             deadline.set(Instant::now() + RESPONSE_TIMEOUT);
             request.extensions_mut().extend(extensions.clone());
             let response = match self.read_body(request).await? {
@@ -260,6 +262,10 @@ impl Server {
                 biased;
                 result = connection.as_mut() => return result,
                 () = self.evicted() => is_evicted = true,
+            }
+            // hyper would wait for the rest of the first request's head.
+            if !has_request.get() {
+                return Ok(());
             }
             connection.as_mut().graceful_shutdown();
             connection.await
