@@ -156,18 +156,19 @@ async fn partitions_without_an_offset_count_for_a_group_without_members() {
     commit(&admin, 3).await;
     let altered = admin.alter_share_group_offsets("s", letters(3)).await;
     assert!(altered.unwrap().values().all(Result::is_ok));
-    for group in ["g", "s"] {
-        let lag = format!(
-            r#"kafka_consumergroup_lag{{consumergroup="{group}",topic="letters",partition="1"}} 3"#
-        );
-        let verdict =
-            format!(r#"milena_group_partitions{{consumer_group="{group}",verdict="ok"}} 1"#);
-        wait_for_metrics(address, &[&lag, &verdict]);
+    // Burrow sees only the commits of a consumer group.
+    for (group, burrows_status, burrows_lag) in [("g", "OK", 0), ("s", "WARN", 3)] {
+        let verdicts = ["ok", "uncommitted"].map(|verdict| {
+            format!(r#"milena_group_partitions{{consumer_group="{group}",verdict="{verdict}"}} 1"#)
+        });
+        wait_for_metrics(address, &[&verdicts[0], &verdicts[1]]);
         let (_, status) = get(address, &format!("/v3/kafka/c/consumer/{group}/status"), "");
         let status: serde_json::Value = serde_json::from_str(&status).unwrap();
-        assert_eq!(status["status"]["status"], "WARN");
-        assert_eq!(status["status"]["totallag"], 3);
+        assert_eq!(status["status"]["status"], burrows_status);
+        assert_eq!(status["status"]["totallag"], burrows_lag);
     }
+    let lag = r#"kafka_consumergroup_lag{consumergroup="s",topic="letters",partition="1"} 3"#;
+    wait_for_metrics(address, &[lag]);
     drop(admin);
     broker.stop().await.expect("stop the broker");
 }
@@ -176,13 +177,24 @@ async fn partitions_without_an_offset_count_for_a_group_without_members() {
 async fn burrows_route_has_the_total_of_a_group_without_series() {
     let no_room = [("milena.metrics.partitions.max", "0")];
     let (broker, address) = start_with_two_partitions(&no_room).await;
-    commit(&broker.client(&[]).unwrap().admin().unwrap(), 3).await;
+    let admin = broker.client(&[]).unwrap().admin().unwrap();
+    let offsets = [0, 1].map(|index| {
+        (
+            TopicPartition::new("letters", index),
+            OffsetAndMetadata::new(Offset(1), ""),
+        )
+    });
+    let altered = admin
+        .alter_consumer_group_offsets("g", offsets.into())
+        .await;
+    assert!(altered.unwrap().values().all(Result::is_ok));
     let (status, body) = wait_until("the group is measured", || {
         let response = get(address, "/v3/kafka/c/consumer/g/status", "");
-        response.1.contains(r#""totallag":3"#).then_some(response)
+        response.1.contains(r#""totallag":4"#).then_some(response)
     });
     assert_eq!(status, 200);
     assert!(body.contains(r#""partition_count":2"#), "{body}");
+    drop(admin);
     broker.stop().await.expect("stop the broker");
 }
 

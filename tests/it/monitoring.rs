@@ -389,7 +389,8 @@ fn assert_queries_find_their_metrics(text: &str) {
         let names: Vec<&str> = names
             .filter(|name| of_metrics.iter().any(|begin| name.starts_with(begin)))
             .collect();
-        assert!(!names.is_empty(), "{query}");
+        // Prometheus itself provides `up`.
+        assert!(!names.is_empty() || query.contains(" up{"), "{query}");
         for name in names {
             let needs_proc = name.starts_with("process_") || name.contains("_linux_");
             if needs_proc && !cfg!(target_os = "linux") {
