@@ -24,6 +24,8 @@ const WRITERS_MAX: usize = 200_000;
 const OUTCOMES_MAX: usize = TransactionOutcome::COUNT_MAX / 2;
 /// The topics whose transactional producers an inventory looks up.
 const SAMPLED_TOPICS_MAX: usize = 200;
+/// How often the ids of producers are requested.
+const LISTINGS_MAX: usize = 3;
 /// A transactional id that is described to learn whether the login may describe any.
 const UNUSED_ID: &str = "milena-mirror-permission-probe";
 
@@ -101,20 +103,28 @@ async fn visit_producers(
     Ok(())
 }
 
-/// Returns the transactional ids of these producers, as far as the source shows them.
+/// Returns the transactional ids of these producers, as far as the source shows them. The brokers
+/// respond at different times, and none lists an id whose coordinator moves in between, so the
+/// missing ones are requested again.
 async fn list(
     admin: &Admin,
-    producer_ids: Vec<i64>,
+    mut missing: BTreeSet<i64>,
 ) -> Result<Vec<TransactionListing>, ClientError> {
-    if producer_ids.is_empty() {
-        return Ok(Vec::new());
+    let mut listings = Vec::new();
+    for _ in 0..LISTINGS_MAX {
+        if missing.is_empty() {
+            break;
+        }
+        let filter = TransactionFilter {
+            producer_ids: missing.iter().copied().collect(),
+            ..TransactionFilter::default()
+        };
+        for listed in admin.list_transactions(filter).await?.into_values() {
+            let listed = listed?.into_iter();
+            listings.extend(listed.filter(|listing| missing.remove(&listing.producer_id)));
+        }
     }
-    let filter = TransactionFilter {
-        producer_ids,
-        ..TransactionFilter::default()
-    };
-    let brokers = admin.list_transactions(filter).await?.into_values();
-    Ok(brokers.collect::<Result<Vec<_>, _>>()?.concat())
+    Ok(listings)
 }
 
 /// Compares the transactional producers of these partitions with the ids that the source lists. If
@@ -175,7 +185,7 @@ async fn unlisted_producers(
         }
     };
     visit_producers(admin, &partitions, &mut add).await?;
-    let listed = match list(admin, topics.keys().copied().collect()).await {
+    let listed = match list(admin, topics.keys().copied().collect_tree()).await {
         Err(error) if is_refusal(&error) && !is_unsupported(&error) => Vec::new(),
         listed => listed?,
     };
@@ -186,17 +196,18 @@ async fn unlisted_producers(
 }
 
 /// Returns the outcomes of the producers that have written to the `promoted` partitions, which are
-/// idle, and not to the `uncopied` ones. A source that does not show them has none.
+/// idle, and not to the `uncopied` ones. A source that does not show them has none. It
+/// fails while the coordinator of such a producer still completes a transaction.
 pub(crate) async fn outcomes(
     admin: &Admin,
     promoted: &[TopicPartition],
     uncopied: &[TopicPartition],
 ) -> Result<Vec<TransactionOutcome>, ClientError> {
-    let mut outcomes = match finished_in(admin, promoted).await {
-        Err(error) if is_refusal(&error) => Vec::new(),
-        outcomes => outcomes?,
+    let (mut outcomes, mut ending) = match finished_in(admin, promoted).await {
+        Err(error) if is_refusal(&error) => return Ok(Vec::new()),
+        found => found?,
     };
-    if outcomes.is_empty() {
+    if outcomes.is_empty() && ending.is_empty() {
         return Ok(outcomes);
     }
     // This comes last, so that it also finds a transaction that has ended meanwhile.
@@ -206,19 +217,28 @@ pub(crate) async fn outcomes(
             .map(|producer| producer.producer_id)
             .collect_tree();
         outcomes.retain(|outcome| !ids.contains(&outcome.producer_id));
+        ending.retain(|id| !ids.contains(id));
     };
     visit_producers(admin, uncopied, &mut remove_writers).await?;
-    Ok(outcomes)
+    match ending.first() {
+        None => Ok(outcomes),
+        Some(id) => Err(ClientError::Refused {
+            code: ErrorCode::ConcurrentTransactions,
+            message: Some(format!("the last one of producer {id} is not complete yet")),
+        }),
+    }
 }
 
+/// Returns the outcomes of the producers of these partitions, and the producers whose coordinator
+/// has decided on a transaction, but not yet recorded that all its markers are written.
 async fn finished_in(
     admin: &Admin,
     partitions: &[TopicPartition],
-) -> Result<Vec<TransactionOutcome>, ClientError> {
+) -> Result<(Vec<TransactionOutcome>, Vec<i64>), ClientError> {
     let mut writers = BTreeMap::new();
     let mut add = |_: &TopicPartition, producers| add_writers(&mut writers, producers);
     visit_producers(admin, partitions, &mut add).await?;
-    let listed = list(admin, writers.keys().copied().collect()).await?;
+    let listed = list(admin, writers.keys().copied().collect_tree()).await?;
     let dated = listed.into_iter().filter_map(|listing| {
         let timestamp = writers.get(&listing.producer_id)?.timestamp;
         Some((listing.transactional_id, timestamp))
@@ -226,6 +246,7 @@ async fn finished_in(
     let ids = newest_of_each_family(dated.collect(), OUTCOMES_MAX);
     let mut described = admin.describe_transactions(ids.clone()).await?;
     let mut outcomes = Vec::new();
+    let mut ending = Vec::new();
     for id in ids {
         let found = match described.remove(&id) {
             Some(Err(error)) if error.code() == Some(ErrorCode::TransactionalIdNotFound) => {
@@ -234,6 +255,12 @@ async fn finished_in(
             None => continue,
             Some(found) => found?,
         };
+        ending.extend(
+            found
+                .state
+                .starts_with("Prepare")
+                .then_some(found.producer_id),
+        );
         let is_finished = ["Empty", "CompleteCommit", "CompleteAbort"].contains(&&*found.state);
         let writer = writers.get(&found.producer_id).filter(|_| is_finished);
         outcomes.extend(writer.map(|writer| TransactionOutcome {
@@ -243,7 +270,7 @@ async fn finished_in(
             committed_epoch: writer.committed_epoch(&found.state, found.producer_epoch),
         }));
     }
-    Ok(outcomes)
+    Ok((outcomes, ending))
 }
 
 fn add_writers(writers: &mut BTreeMap<i64, Writer>, producers: Vec<ProducerState>) {

@@ -52,20 +52,27 @@ impl Variant {
 
 #[test]
 fn a_mirror_equals_its_source_and_its_promotion_loses_nothing() {
-    try_scenario(2, |seed| {
-        Simulation::run(seed, async |simulation| {
-            super::init_logging(&simulation);
-            let is_lossy = simulation.below(4) == 0;
-            let variant = Variant {
-                is_planned: is_lossy || simulation.below(2) == 0,
-                // A tier keeps a mirror from following a truncation.
-                is_tiered: !is_lossy && simulation.below(3) == 0,
-                is_lossy,
-                has_earlier_producers: simulation.below(2) == 0,
-            };
-            log::info!("{variant:?}");
-            trial(simulation, variant).await;
-        });
+    try_scenario(2, run_trial);
+}
+
+#[test]
+fn an_outcome_is_kept_although_its_coordinator_moves_during_the_promotion() {
+    run_trial(113_734_282_929);
+}
+
+fn run_trial(seed: u64) {
+    Simulation::run(seed, async |simulation| {
+        super::init_logging(&simulation);
+        let is_lossy = simulation.below(4) == 0;
+        let variant = Variant {
+            is_planned: is_lossy || simulation.below(2) == 0,
+            // A tier keeps a mirror from following a truncation.
+            is_tiered: !is_lossy && simulation.below(3) == 0,
+            is_lossy,
+            has_earlier_producers: simulation.below(2) == 0,
+        };
+        log::info!("{variant:?}");
+        trial(simulation, variant).await;
     });
 }
 
@@ -117,7 +124,8 @@ async fn trial(simulation: Simulation, variant: Variant) {
         pair.status_when(|it| it.topics.len() == 2).await;
         promote(&pair, Action::Promote, variant).await;
         assert_eq!(pair.new.committed(GROUP).await, offsets);
-        assert_eq!(ends(&pair.new).await, offsets);
+        // A last marker can follow the commit of the offsets.
+        assert_eq!(ends(&pair.new).await, ends(&pair.old).await);
     }
     repeat_commits(&pair.new, &mut producers, variant).await;
     let before: Vec<_> = producers
