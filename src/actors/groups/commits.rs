@@ -101,12 +101,12 @@ impl GroupOffsets {
         self.offsets.iter().any(is_commit)
     }
 
-    /// Forgets the topics that the group subscribes to only to restore its state. They are
-    /// compacted, and the group commits to other topics but never to them.
-    pub fn forget_changelogs(&mut self, is_compacted: impl Fn(&str) -> bool) {
+    /// Forgets the topics that the group subscribes to only to restore its state: the
+    /// changelogs to which it never commits, although it commits to other topics.
+    pub fn forget_changelogs(&mut self, is_changelog: impl Fn(&str) -> bool) {
         if self.has_commits() {
             let mut topics = std::mem::take(&mut self.topics);
-            topics.retain(|topic, _| !self.offsets_in(topic).is_empty() || !is_compacted(topic));
+            topics.retain(|topic, _| !self.offsets_in(topic).is_empty() || !is_changelog(topic));
             self.topics = topics;
         }
     }

@@ -91,7 +91,7 @@ impl LagMonitor {
         let mut shards = led_shards(&self.view.image.load(), self.view.broker);
         let (mut groups, loaded) = self.commits().await?;
         for group in &mut groups {
-            group.forget_changelogs(|topic| self.is_compacted(topic));
+            group.forget_changelogs(|topic| self.is_changelog(topic));
         }
         if loaded < shards.len() {
             shards.clear();
@@ -113,7 +113,11 @@ impl LagMonitor {
         })
     }
 
-    fn is_compacted(&self, topic: &str) -> bool {
+    /// Whether a topic is compacted, and named as Quix Streams and Faust name their changelogs.
+    fn is_changelog(&self, topic: &str) -> bool {
+        if !topic.starts_with("changelog__") && !topic.ends_with("-changelog") {
+            return false;
+        }
         let image = self.view.image.load();
         let layers = ConfigLayers::of_topic(&image, &self.view.tables, self.view.broker, topic);
         let config = EffectiveConfig::of_topic(&layers, &self.view.tables);

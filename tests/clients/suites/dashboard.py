@@ -1,6 +1,7 @@
 """Evaluates every query of the Grafana dashboard on a real Prometheus, against known traffic on three nodes.
 
-The variables are resolved by Grafana's rules. The same Prometheus also scrapes an exporter and another cluster with the same names.
+The variables are resolved by Grafana's rules. The same Prometheus also scrapes an exporter and another cluster with the same names,
+and the job has a fourth node that never starts.
 """
 import http.server
 import json
@@ -53,7 +54,8 @@ def start_prometheus() -> str:
     threading.Thread(target=exporter.serve_forever, daemon=True).start()
     foreign = [f"127.0.0.1:{exporter.server_port}"]
     nodes = [f"127.0.0.1:{int(broker.split(':')[1]) + harness.MONITORING}" for broker in ALL.split(",")]
-    by_job = {"milena": nodes + foreign, "kafka": foreign}
+    never_started = f"127.0.0.1:{harness.free_port()}"
+    by_job = {"milena": [*nodes, *foreign, never_started], "kafka": foreign}
     jobs = [{"job_name": job, "static_configs": [{"targets": targets}]} for job, targets in by_job.items()]
     config = {"global": {"scrape_interval": "1s", "evaluation_interval": "1s"}, "scrape_configs": jobs}
     pathlib.Path("prometheus.yml").write_text(json.dumps(config))
@@ -147,7 +149,7 @@ for client in clients:
 harness.wait_until("Prometheus has scraped", lambda: api("query", query="kafka_consumergroup_lag{consumergroup='readers'}")["result"])
 
 with check("the panels show the known state and traffic, without the series of other programs"):
-    for title, value in (("Running brokers", 3), ("Unreachable nodes", 0), ("Active controllers", 1), ("Offline partitions", 0),
+    for title, value in (("Running brokers", 3), ("Unreachable nodes", 1), ("Active controllers", 1), ("Offline partitions", 0),
                          ("Under-replicated partitions", 0), ("Under min.insync.replicas", 0), ("Offline logs", 0)):
         shows(title, {"": value})
     equal(shown("Lag, by group")["idle"], IDLE_LAG, "the lag")
@@ -183,7 +185,7 @@ for client in clients:
 
 with check("with one node down, the panels count it and name the problem"):
     control("kill 3")
-    for title, value in (("Running brokers", 2), ("Unreachable nodes", 1), ("Active controllers", 1), ("Offline partitions", 0)):
+    for title, value in (("Running brokers", 2), ("Unreachable nodes", 2), ("Active controllers", 1), ("Offline partitions", 0)):
         shows(title, {"": value})
     harness.wait_until(lambda: shown("Problems"), lambda: "broker-fenced" in shown("Problems"), every=0.5)
     harness.wait_until("partitions are under-replicated", lambda: shown("Under-replicated partitions")[""] >= 4, every=0.5)
@@ -192,7 +194,7 @@ with check("with one node down, the panels count it and name the problem"):
 with check("with all nodes down, no broker is shown as running, and no other figure as healthy"):
     control("kill")
     shows("Running brokers", {"": 0})
-    shows("Unreachable nodes", {"": 3})
+    shows("Unreachable nodes", {"": 4})
     for title in ("Active controllers", "Offline partitions", "Under-replicated partitions", "Under min.insync.replicas", "Offline logs"):
         shows(title, {})
         equal(PANELS[title]["fieldConfig"]["defaults"]["noValue"], "Unknown", f"the text of {title}")

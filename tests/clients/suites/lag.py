@@ -125,6 +125,18 @@ with check("a group that assigns itself one partition has the others as an upper
     has(milena(ALL, "why", "group", "picky").stdout, "lag: at most 5000 records", "no offset for manual-1, manual-2")
     member.close()
 
+with check("a compacted topic that a group never commits to counts, unless it is a changelog"):
+    topics = ["orders", "customers", "shop-totals-changelog"]
+    for topic in topics:
+        create(topic, 1, "--config", "cleanup.policy=compact")
+        harness.milena("produce", topic, "--key", "k", "-b", ALL, stdin="v\n")
+    member = consumer("shop")
+    member.subscribe(topics)
+    read(member, 3)
+    member.commit(offsets=[TopicPartition("orders", 0, 1)], asynchronous=False)
+    wait_for_value("the partitions that are ok, and uncommitted", lambda: series("milena_group_partitions", "shop"), [1, 1])
+    member.close()
+
 with check("one node counts the brokers"):
     equal(re.findall(r"^kafka_brokers (.*)", "".join(http(broker, MONITORING, "/metrics")[1] for broker in BROKERS), re.M), [str(len(BROKERS))])
 
