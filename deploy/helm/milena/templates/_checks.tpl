@@ -95,6 +95,14 @@
   {{- end }}
 {{- end }}
 
+{{- if lookup "apps/v1" "StatefulSet" $namespace $name }}
+  {{- range .Values.recovery }}
+    {{- if not (lookup "v1" "PersistentVolumeClaim" $namespace (printf "data-%s-%v" $name .)) }}
+      {{- fail (printf "recovery names node %v, which has no claim; to get an empty one, first start the nodes with recovery=[]" .) }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+
 {{- /* Another name would mean new claims, and so an empty cluster. */}}
 {{- if and .Values.fullnameOverride (not (lookup "apps/v1" "StatefulSet" $namespace $name)) }}
   {{- range list .Release.Name (printf "%s-%s" .Release.Name (lower .Chart.Name)) }}
@@ -128,7 +136,7 @@
       {{- end }}
     {{- end }}
   {{- end }}
-  {{- if and (lt (len $ready) $staying) (gt (len $ready) 1) (has (int (sub $staying 1)) $ready) (not $.Values.allowDegradedUpgrade) }}
+  {{- if and (lt (len $ready) $staying) (gt (len $ready) 1) (has (int (sub $staying 1)) $ready) (not $.Values.allowDegradedUpgrade) (not $.Values.recovery) }}
     {{- fail "one node is not ready, and a rollout would stop a second one; repair it first, or accept an outage with allowDegradedUpgrade=true" }}
   {{- end }}
 {{- end }}
