@@ -1,4 +1,4 @@
-//! Warns when a command cannot connect to an address that it has learned from the cluster.
+//! Warns when a command cannot connect to an address, and keeps trying.
 //!
 //! Clients retry such a connection silently for minutes. The usual cause is a listener whose
 //! advertised addresses are valid only in another network. Invariant: an address is reported once
@@ -24,7 +24,7 @@ pub(super) struct ConnectionWatch(Arc<Mutex<State>>);
 
 #[derive(Default)]
 struct State {
-    /// Until a broker has responded, a failure ends the command with its own message.
+    /// A short wait for the first broker ends with its own message instead.
     is_enabled: bool,
     outages: BTreeMap<String, Outage>,
 }
@@ -67,7 +67,7 @@ impl ConnectionWatch {
             && !std::mem::replace(&mut outage.is_reported, true)
         {
             crate::warn(&format!(
-                "cannot connect to {address}: {cause}; retrying. If a running broker advertises this address, bootstrap from a listener whose advertised.listeners are reachable from here"
+                "cannot connect to {address}: {cause}; retrying. If a running broker advertises this address, use a listener whose advertised.listeners are reachable from here"
             ));
         }
     }

@@ -28,7 +28,7 @@ use self::topics::Selected;
 pub(super) use self::topics::require_topic;
 use self::watchdog::{Interruption, Watchdog, partitions_of};
 use super::session::{self, Done, Failure, Session, SessionArguments};
-use super::signals::{StopSignals, unless_interrupted};
+use super::signals::{StopSignals, interruptible, unless_interrupted};
 use crate::client_properties::properties_of;
 use crate::registry::RegistryArguments;
 use milena_client::{ClientError, Consumer, TopicDescription};
@@ -246,7 +246,7 @@ fn consume(arguments: &ConsumeArguments) -> ExitCode {
             || arguments.last.is_some();
         let has_group = arguments.group.is_some() || session.has_setting("group.id") && !has_range;
         let Selected { topics, are_new } =
-            unless_interrupted(arguments.topics(session, has_group)).await??;
+            interruptible(arguments.topics(session, has_group)).await??;
         let mut settings = arguments.settings(has_group);
         // All records of a topic that is created later are new.
         let earliest = are_new.then_some(("auto.offset.reset", "earliest"));

@@ -57,13 +57,13 @@ pub(super) fn run(mut arguments: ServeArguments) -> ExitCode {
         host::end_with_parent();
     }
     log::info!("milena {} is starting", milena_wire::release::description());
-    health_file::write_starting();
     // The configuration derives defaults from the limit.
     milena_platform::process::raise_open_files();
     let mut config = match arguments.sources.read() {
         Ok(config) => config,
         Err(message) => return fatal(&message),
     };
+    health_file::write_starting();
     log_configuration(&config);
     reserve_files_for_logs(&mut config);
     let system = actix_rt::System::new();

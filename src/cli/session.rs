@@ -20,7 +20,7 @@ use clap::{Args, ValueEnum};
 
 use super::connection_watch::ConnectionWatch;
 use super::kafka_scripts::is_running_as_script;
-use super::signals::unless_interrupted;
+use super::signals::interruptible;
 use super::table::Table;
 use super::terminal::{HEADER, escape_controls, escape_json_controls, styled};
 use super::{fail, foreign_settings, java_options, warn};
@@ -152,6 +152,11 @@ impl Failure {
         Failure { status, ..self }
     }
 
+    /// Returns whether no broker was reachable.
+    pub(super) fn is_unreachable(&self) -> bool {
+        self.status == UNREACHABLE
+    }
+
     /// Returns whether this failure came from [`Failure::stopped`].
     pub(super) fn is_stop(&self) -> bool {
         self.message.is_empty()
@@ -268,7 +273,11 @@ impl SessionArguments {
         let client = Client::over(Arc::new(watch.clone()), &settings)?;
         let admin = client.admin()?;
         if let Some(wait) = wait.duration(&client) {
-            admin.connect(wait).await.map_err(|error| {
+            if wait > CONNECT_TIMEOUT {
+                watch.enable();
+            }
+            let connected = interruptible(admin.connect(wait)).await?;
+            connected.map_err(|error| {
                 let status = status(&error);
                 let tried = wait.as_secs();
                 let message = match status {
@@ -395,12 +404,7 @@ fn execute(
         Err(error) => return fail(&format!("cannot start the async runtime: {error}")),
     };
     let ended = runtime.block_on(async {
-        let connected = arguments.connect(more, wait);
-        let session = Rc::new(match wait {
-            // The first process of a container ignores the signals that it does not handle.
-            Wait::For(UNLIMITED) => unless_interrupted(connected).await??,
-            _ => connected.await?,
-        });
+        let session = Rc::new(arguments.connect(more, wait).await?);
         let done = command(Rc::clone(&session)).await;
         done.map_err(|failure| session.adjust_status(failure))?;
         Ok(session.status.get())

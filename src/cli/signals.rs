@@ -27,6 +27,20 @@ pub(super) async fn unless_interrupted<T>(closing: impl Future<Output = T>) -> R
     }
 }
 
+/// Runs a wait that precedes a command's own signal handling. The first process of a container
+/// ignores the signals that it does not handle, so there it listens for them.
+pub(super) async fn interruptible<T>(wait: impl Future<Output = T>) -> Result<T, Failure> {
+    let signals = (std::process::id() == 1).then(StopSignals::listen);
+    let Some(Ok(mut signals)) = signals else {
+        return Ok(wait.await);
+    };
+    tokio::select! {
+        biased;
+        done = wait => Ok(done),
+        (_, status) = signals.next() => Err(Failure::stopped(status)),
+    }
+}
+
 /// Listeners for SIGTERM, SIGINT and, unless it is ignored as under `nohup`, SIGHUP.
 pub(super) struct StopSignals {
     terminate: Signal,

@@ -90,16 +90,23 @@ def own_health_check(engine: Engine) -> None:
                Container(engine, "closed", {}).start("--override", "milena.http.listener=")]
     voters = settings(listeners="PLAINTEXT://:9092,CONTROLLER://:9093", controller_quorum_voters="1@waiting:9093,2@b:9093,3@c:9093")
     waiting = Container(engine, "waiting", voters | settings(node_id=1)).start()
-    exited = Container(engine, "exited", {}).start("bash", "-c", "timeout --preserve-status 5 milena --env; echo ended; sleep infinity")
-    late = Container(engine, "late", {}).start("sh", "-c", "sleep 8; /etc/kafka/docker/run").healthy()
+    exited = Container(engine, "exited", {})
+    exited.start("bash", "-c", "timeout --preserve-status 5 milena --env --override milena.http.listener=; echo ended; sleep infinity")
+    late = Container(engine, "late", {}).start("timeout", "600", "sh", "-c", "sleep 8; /etc/kafka/docker/run").healthy()
     contains(late.output(), "is ready")
     for container in healthy:
         container.healthy()
     # `docker compose up --wait` waits for at least one interval.
-    assert waiting.inspect()["Config"]["Healthcheck"]["Interval"] <= 3e9
+    definition = waiting.inspect()["Config"]["Healthcheck"]
+    assert definition["Interval"] <= 3e9
+    command = definition["Test"][1:]
     wait_until("the broker has exited", lambda: "ended" in exited.output())
     for container in (waiting, exited):
-        container.execute(*container.inspect()["Config"]["Healthcheck"]["Test"][1:], status=1)
+        container.execute(*command, status=1)
+    # A mistyped command tries to start a second broker.
+    for mistake in (["status"], ["--env"]):
+        late.execute("milena", *mistake, status=1)
+        late.execute(*command)
 
 
 def commands(engine: Engine) -> None:
@@ -126,11 +133,13 @@ def start_up_scripts(engine: Engine) -> None:
     scripts = [[*consumer, "--topic=letters"], [*consumer, "--include=let.*"], [*consumer, "--topic=letters", "--partition=0"],
                ["kafka-consumer-groups", address, "--list"], ["kafka-topics.sh", address, "--create", "--topic=names"]]
     tools = [Container(engine, f"tool-{number}", {}).start(*script) for number, script in enumerate(scripts)]
-    stopped = Container(engine, "stopped", {}).start(*consumer, "--topic=letters")
+    stopped = [Container(engine, f"stopped-{number}", {}).start(*script) for number, script in enumerate((scripts[0], scripts[-1]))]
     # Under its own name, a command gives up, which shows that the others have waited longer.
     contains(Container(engine, "impatient", {}).start("topics", address, "--list").failure(), "tried for 5 seconds")
-    docker("stop", "--time=100", stopped.name)
-    assert stopped.wait() == 143
+    for tool in stopped:
+        contains(tool.output(), "cannot connect to kafka:9092")
+        docker("stop", "--time=20", tool.name)
+        assert tool.wait() == 143
     broker = Container(engine, "kafka", settings(advertised_listeners="PLAINTEXT://kafka:9092")).start().ready()
     for tool in tools[:3]:
         wait_until(tool.output, lambda: "waiting until the topic is created" in tool.output(), seconds=30)  # noqa: B023

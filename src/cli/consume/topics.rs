@@ -1,6 +1,6 @@
 //! Finds the topics that a consumer command reads, and decides whether to wait for a missing one.
 //!
-//! A command never creates a topic. It waits for one if it has a group and no end, or if it runs
+//! `consume` never creates a topic. It waits for one if it has a group and no end, or if it runs
 //! under the name of Kafka's script, on which start-up scripts rely.
 
 use std::time::Duration;
@@ -67,10 +67,16 @@ impl ConsumeArguments {
     ) -> Result<Selected, Failure> {
         let selected = |topics, are_new| Ok(Selected { topics, are_new });
         let subscribes = has_group && !self.has_end();
-        if subscribes && self.topic.is_none() {
+        let subscribes_to_pattern = subscribes && self.topic.is_none();
+        if subscribes_to_pattern && !is_running_as_script() {
             return selected(Vec::new(), false);
         }
-        let missing = match self.find(session).await? {
+        let found = match self.find(session).await {
+            // The group's pattern has Java's syntax, and the consumer validates it.
+            Err(_) | Ok(Ok(_)) if subscribes_to_pattern => return selected(Vec::new(), false),
+            found => found?,
+        };
+        let missing = match found {
             Ok(topics) => return selected(topics, false),
             Err(missing) => missing,
         };
@@ -78,15 +84,18 @@ impl ConsumeArguments {
             return Err(missing.into());
         }
         announce_wait(session, &missing);
-        if subscribes {
+        if subscribes && !is_running_as_script() {
             return selected(Vec::new(), true);
         }
         let began = Instant::now();
         let timeout = self.timeout_ms.map_or(Duration::MAX, Duration::from_millis);
         while began.elapsed() < timeout {
             sleep(POLL_INTERVAL).await;
-            if let Ok(topics) = self.find(session).await? {
-                return selected(topics, true);
+            match self.find(session).await {
+                Ok(Ok(_)) if subscribes_to_pattern => return selected(Vec::new(), true),
+                Ok(Ok(topics)) => return selected(topics, true),
+                Err(failure) if !failure.is_unreachable() => return Err(failure),
+                _ => {}
             }
         }
         session.note("Processed a total of 0 messages");
