@@ -31,7 +31,7 @@ use milena_coordination::group::offsets::CommittedOffsets;
 use milena_coordination::group::{Group, Requester};
 use milena_coordination::messages::{GroupError, Reply, Request, TransactionalProducer};
 use milena_coordination::transaction::messages::TransactionError;
-use milena_coordination::work::Work;
+use milena_coordination::work::{Outcome, Work};
 use milena_coordination::{GroupStep, Step, Ticket};
 use milena_metadata::Image;
 use milena_telemetry::problems::Alarm;
@@ -164,7 +164,12 @@ impl GroupActor {
     /// committed.
     ///
     /// The mailbox is suspended during the append, but not while waiting for the commit.
+    ///
+    /// A step that was planned before the records of the previous one are replayed would overwrite
+    /// them. actix polls one spawned future after a handler has suspended the mailbox, so a spawned
+    /// future must send a message or check [`AsyncContext::waiting`] before it plans a step.
     fn apply_step(&mut self, step: GroupStep, ctx: &mut Context<Self>) {
+        debug_assert!(!ctx.waiting(), "two steps of a group overlap");
         let Step {
             records,
             transaction,
@@ -276,13 +281,8 @@ impl GroupActor {
         for (_, work) in due {
             let outcome =
                 super::work::perform(Rc::clone(&self.context), Arc::clone(&self.id), work);
-            ctx.spawn(outcome.into_actor(self).map(|outcome, actor, ctx| {
-                let now = actor.context.now();
-                let step = actor
-                    .group
-                    .handle_outcome(now, outcome, &actor.context.topics());
-                actor.apply_step(step, ctx);
-            }));
+            let outcome = outcome.into_actor(self);
+            ctx.spawn(outcome.map(|outcome, _, ctx| ctx.address().do_send(WorkDone(outcome))));
         }
     }
 
@@ -421,6 +421,10 @@ impl Handler<Timeout> for GroupActor {
 
     fn handle(&mut self, _: Timeout, ctx: &mut Context<Self>) {
         self.timer.fired();
+        if ctx.waiting() {
+            // The step in progress sets the timer again when it ends.
+            return;
+        }
         let now = self.context.now();
         self.expire_held_replies(now.moment);
         let due = self.group.next_timeout();
@@ -428,6 +432,23 @@ impl Handler<Timeout> for GroupActor {
             return self.after_step(ctx);
         }
         let step = self.group.handle_timeout(now, &self.context.topics());
+        self.apply_step(step, ctx);
+    }
+}
+
+/// The outcome of work that a step has started.
+#[derive(Message)]
+#[rtype(result = "()")]
+struct WorkDone(Outcome);
+
+impl Handler<WorkDone> for GroupActor {
+    type Result = ();
+
+    fn handle(&mut self, WorkDone(outcome): WorkDone, ctx: &mut Context<Self>) {
+        let topics = self.context.topics();
+        let step = self
+            .group
+            .handle_outcome(self.context.now(), outcome, &topics);
         self.apply_step(step, ctx);
     }
 }

@@ -150,6 +150,12 @@ fn a_slow_cluster_makes_progress_under_faults() {
     try_seeds(Plan::for_slow_cluster, 2, CLUSTER_MINUTES);
 }
 
+/// With this seed, a member's session expires while the records of another's join are appended.
+#[test]
+fn a_timeout_during_an_append_does_not_overwrite_its_records() {
+    trial::run(723_839_198_394, Plan::for_slow_cluster, CLUSTER_MINUTES);
+}
+
 #[test]
 fn a_share_group_keeps_queue_semantics_under_faults() {
     let plan = |simulation: &Simulation| Plan::for_cluster(simulation).with(Workload::ShareGroup);
