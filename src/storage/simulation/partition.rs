@@ -491,6 +491,10 @@ impl TestLog {
                 log.assign_epoch(LeaderEpoch(self.epoch));
             }
             Err(error) if error.is_passing() && !log.is_poisoned() => self.model.cut = None,
+            // A flush of this log by the journal has failed, and the log learns of it only now.
+            Err(StorageError::Poisoned { .. }) if log.is_poisoned() && disk.failed_to_flush() => {
+                self.set_offline();
+            }
             Err(error) if !error.is_of_device() && !disk.has_ended() => {
                 return Err(format!("a truncation failed on a working disk: {error}"));
             }

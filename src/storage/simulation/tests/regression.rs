@@ -332,3 +332,9 @@ fn batches_that_a_full_disk_rejected_do_not_return_after_a_power_loss() {
         assert_passes(disk, SETTINGS, &steps);
     }
 }
+
+#[test]
+fn a_truncation_after_a_failed_flush_by_the_journal_takes_the_log_offline() {
+    let script = script_with_any_journal(846_573_089_979);
+    assert_eq!(run(&script, InjectedBug::Nothing), Ok(()));
+}
