@@ -35,12 +35,12 @@ def verify(group: str) -> None:
         return sum(sum(server.ends(name)) for name in topics if group in name and "changelog" in name)
     eventually("the records of the changelog", changelog_records, RECORDS, program)
     eventually("the committed offsets", lambda: sum(series("kafka_consumergroup_current_offset", group).values()), RECORDS, program)
-    equal(set(series("kafka_consumergroup_members", group).values()), {1}, "the members")
     for name in ("kafka_consumergroup_lag", "kafka_consumergroup_lag_sum", "burrow_kafka_consumer_lag_total", "milena_group_lag_seconds"):
         equal(set(series(name, group).values()), {0}, name)
     equal({re.sub(".*,", "", labels) for labels in series("milena_group_partitions", group)}, {'verdict="ok"'}, "the verdicts")
     status = json.loads(http(BROKERS.split(",")[0], MONITORING, f"/v3/kafka/local/consumer/{group}/status")[1])["status"]
     equal((status["status"], status["totallag"]), ("OK", 0), "Burrow's status")
+    equal(set(series("kafka_consumergroup_members", group).values()), {1}, "the members")
     program.kill()
 
 
