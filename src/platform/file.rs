@@ -69,10 +69,27 @@ pub fn preallocate(file: &File, position: u64, length: u64) -> io::Result<()> {
     Err(io::ErrorKind::Unsupported.into())
 }
 
-/// Returns whether [`sync_file_system`] exists and reports write-back errors, as it does since
-/// Linux 5.8.
+/// Returns whether [`sync_file_system`] exists and reports errors. Linux has reported those of
+/// write-back since 5.8, and those of the file system's own log since 5.17.
 pub fn can_sync_file_system() -> bool {
-    crate::is_linux_from(5, 8)
+    crate::is_linux_from(5, 17)
+}
+
+/// Returns whether `file` is on a file system that is known to honour [`sync_file_system`].
+///
+/// Others can report a success without having flushed anything. Plain FUSE never receives the call,
+/// older ZFS ignores a suspended pool, and overlayfs can be on top of either.
+pub fn honours_sync_file_system(file: BorrowedFd<'_>) -> bool {
+    on_linux!({
+        const EXT4: u32 = 0xEF53;
+        const XFS: u32 = 0x5846_5342;
+        const BTRFS: u32 = 0x9123_683E;
+        const TMPFS: u32 = 0x0102_1994;
+        // The type of the field differs between architectures, and the numbers have 32 bits.
+        let kind = rustix::fs::fstatfs(file).map(|stats| stats.f_type as u32);
+        matches!(kind, Ok(EXT4 | XFS | BTRFS | TMPFS))
+    });
+    false
 }
 
 /// Flushes the whole file system that contains `file`.

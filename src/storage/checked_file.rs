@@ -9,7 +9,7 @@ use std::path::Path;
 use crc_fast::{CrcAlgorithm, Digest};
 
 use crate::StorageError;
-use crate::disk::{Disk, OpenMode, read_whole};
+use crate::disk::{Attribute, Disk, OpenMode, read_whole};
 use milena_wire::codec::digest;
 use milena_wire::model::shown_path;
 
@@ -49,7 +49,7 @@ impl CheckedFile {
             file => file?,
         };
         // In this order, a concurrent append cannot look like damage.
-        let checksum = file.checksum();
+        let checksum = Attribute::Checksum.get(&*file);
         let bytes = read_whole(&*file, length_max)?;
         Ok(Some(CheckedFile { bytes, checksum }))
     }

@@ -4,6 +4,7 @@
 //! [`FaultyDisk`] injects errors into either. Every error is a classified [`StorageError`] that
 //! names its file.
 
+mod attribute;
 #[cfg(any(test, feature = "test-support"))]
 #[doc(hidden)]
 pub mod counting;
@@ -25,6 +26,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+pub(crate) use attribute::Attribute;
 pub use faulty::{Call, FaultyDisk};
 pub use memory::MemoryDisk;
 pub use mounted::MountedDisk;
@@ -69,6 +71,14 @@ pub(crate) fn copy_tail(
     }
 }
 
+/// Returns whether [`Disk::sync_all`] can be trusted for the file system that contains `open`. If not,
+/// each file must be flushed by itself.
+#[doc(hidden)]
+pub fn can_sync_all_of(disk: &dyn Disk, open: &dyn DiskFile) -> bool {
+    let descriptor = open.descriptor();
+    disk.can_sync_all() && descriptor.is_none_or(milena_platform::file::honours_sync_file_system)
+}
+
 /// Reads an open file like [`Disk::read_file`].
 pub(crate) fn read_whole(file: &dyn DiskFile, length_max: usize) -> Result<Vec<u8>, StorageError> {
     let length = usize::try_from(file.length()?).unwrap_or(usize::MAX);
@@ -87,7 +97,7 @@ pub(crate) fn read_whole(file: &dyn DiskFile, length_max: usize) -> Result<Vec<u
 /// Writes the content of an empty file, with the checksum that `checked_file` verifies.
 pub(crate) fn write_whole(file: &dyn DiskFile, bytes: &[u8]) -> Result<(), StorageError> {
     file.write_at(&[IoSlice::new(bytes)], 0)?;
-    file.set_checksum(digest(bytes));
+    Attribute::Checksum.set(file, digest(bytes));
     Ok(())
 }
 
@@ -321,15 +331,16 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
         None
     }
 
-    /// Returns the value of [`Self::set_checksum`], if the file system has kept one.
+    /// Returns the value of [`Self::set_attribute`], if the file system has kept one.
     #[doc(hidden)]
-    fn checksum(&self) -> Option<u64> {
+    fn attribute(&self) -> Option<u64> {
         None
     }
 
-    /// Attaches a checksum to the file, outside its content, if the file system can.
+    /// Attaches a number to the file, outside its content, if the file system can. The number is durable
+    /// after the next [`Self::sync_data`] of this handle. A flush through another one may omit it.
     #[doc(hidden)]
-    fn set_checksum(&self, _checksum: u64) {}
+    fn set_attribute(&self, _value: u64) {}
 
     /// Returns the device and inode numbers that the file had at the first call, if it has any.
     #[doc(hidden)]

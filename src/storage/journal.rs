@@ -24,7 +24,7 @@ pub(crate) use link::Link;
 pub use overlay::Overlay;
 pub use replay::{Replay, recover};
 
-use crate::disk::{Disk, DiskFile, OpenMode};
+use crate::disk::{Attribute, Disk, DiskFile, OpenMode, can_sync_all_of};
 use crate::{FlushJob, Flushed, StorageError, log_dir};
 use milena_wire::model::Offset;
 
@@ -196,7 +196,7 @@ impl WriteBack {
     /// journal may have the only durable copy of some records.
     pub fn run(&self) -> Result<(), StorageError> {
         let JournalFile { disk, file } = &self.file;
-        if flushes_together(&**disk, self.segments.len()) {
+        if flushes_together(&**disk, &**file, self.segments.len()) {
             let flushed = disk.sync_all(&**file);
             for link in self.segments.values() {
                 link.confirm(flushed.is_ok())?;
@@ -217,8 +217,8 @@ impl WriteBack {
     }
 }
 
-fn flushes_together(disk: &dyn Disk, files: usize) -> bool {
-    files >= FLUSHED_TOGETHER_MIN && disk.can_sync_all()
+fn flushes_together(disk: &dyn Disk, journal: &dyn DiskFile, files: usize) -> bool {
+    files >= FLUSHED_TOGETHER_MIN && can_sync_all_of(disk, journal)
 }
 
 /// Whether a flush of the journal's file system includes the segment. A partition directory can be
@@ -228,14 +228,15 @@ fn is_beside(segment: &dyn DiskFile, journal: &dyn DiskFile) -> bool {
     device(segment) == device(journal)
 }
 
-/// Writes zeroes, so that later flushes need neither space nor an update of the inode.
+/// Writes zeroes, so that later flushes need neither space nor an update of the inode. A copy-on-write
+/// file system needs space for each of them anyway. Without it, the logs flush their own segments.
 fn fill(file: &dyn DiskFile, length: u64) -> Result<(), StorageError> {
     let zeroes = vec![0; length.min(WRITE_BYTES_MAX) as usize];
     for position in (0..length).step_by(zeroes.len()) {
         let step = (length - position).min(WRITE_BYTES_MAX) as usize;
         file.write_at(&[IoSlice::new(&zeroes[..step])], position)?;
     }
-    file.set_checksum(length);
+    Attribute::JournalLength.set(file, length);
     file.sync_data()?;
     // The kernel has cached these writes in large units, which make each small write slower.
     file.evict(0, length);
@@ -244,7 +245,7 @@ fn fill(file: &dyn DiskFile, length: u64) -> Result<(), StorageError> {
 
 /// Truncates the journal. The file's attribute has its length, so that other truncations are noticed.
 fn shorten(file: &dyn DiskFile, length: u64) -> Result<(), StorageError> {
-    file.set_checksum(length);
+    Attribute::JournalLength.set(file, length);
     file.truncate(length)?;
     file.sync_data()
 }
@@ -252,7 +253,7 @@ fn shorten(file: &dyn DiskFile, length: u64) -> Result<(), StorageError> {
 /// Fails if another program has shortened the journal.
 fn check_length(file: &dyn DiskFile) -> Result<(), StorageError> {
     let length = file.length()?;
-    match file.checksum() {
+    match Attribute::JournalLength.get(file) {
         Some(expected) if length < expected => {
             let detail = format!("it has {length} of {expected} bytes; {CONSEQUENCE}");
             Err(StorageError::corrupt(file.path(), detail))

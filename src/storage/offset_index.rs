@@ -15,7 +15,7 @@ use milena_wire::model::Offset;
 use milena_wire::record::BatchHeader;
 
 use super::StorageError;
-use super::disk::{Disk, DiskFile, OpenMode};
+use super::disk::{Attribute, Disk, DiskFile, OpenMode};
 use super::index_file::IndexEntry;
 
 /// The size of an entry: relative offset (i32) and position (i32), big-endian.
@@ -90,7 +90,7 @@ pub(crate) fn checksum_of(base_offset: Offset, entries: &[OffsetEntry]) -> u64 {
 /// Returns the entry of the first batch from the checksum, without verifying it.
 pub(crate) fn first_entry(file: &dyn DiskFile, base_offset: Offset) -> Option<OffsetEntry> {
     Some(OffsetEntry {
-        offset: base_offset + (file.checksum()? >> 32).cast_signed(),
+        offset: base_offset + (Attribute::IndexChecksum.get(file)? >> 32).cast_signed(),
         position: 0,
     })
 }
@@ -110,7 +110,8 @@ pub(crate) fn read_verified(
         .filter(|it| (1..log_length).contains(it))?;
     let count = u32::try_from(length / ENTRY_SIZE as u64).ok()?;
     entries.extend(OffsetEntry::read_entries(file, count, base_offset).ok()?);
-    (Some(checksum_of(base_offset, &entries)) == file.checksum()).then_some(entries)
+    (Some(checksum_of(base_offset, &entries)) == Attribute::IndexChecksum.get(file))
+        .then_some(entries)
 }
 
 /// Like [`read_verified`], for the index beside a `.log` file. Returns none if it is not intact.

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use crate::StorageError;
 use crate::disk::{Disk, OpenMode};
+use milena_random::SplitMix64;
 
 /// The start of the names in a log directory.
 pub(crate) const FILE_PREFIX: &str = ".milena-reserve.";
@@ -49,10 +50,8 @@ impl Reserve {
             return Ok(());
         }
         let file = disk.open(&self.files[0], OpenMode::Create)?;
-        // Write real zeroes, because some file systems overcommit preallocated space.
-        let zeros = vec![0; STEP_BYTES];
         for position in (file.length()?..self.bytes).step_by(STEP_BYTES) {
-            if let Err(error) = file.write_at(&[IoSlice::new(&zeros)], position) {
+            if let Err(error) = file.write_at(&[IoSlice::new(&filler(position))], position) {
                 file.truncate(position)?;
                 return Err(error);
             }
@@ -80,4 +79,12 @@ impl Reserve {
             .count()
             > 0
     }
+}
+
+/// Returns bytes that occupy their size. Some file systems overcommit preallocated space, and those
+/// that compress or deduplicate store zeroes in none.
+fn filler(position: u64) -> Vec<u8> {
+    let mut random = SplitMix64::new(position);
+    let words = std::iter::repeat_with(|| random.next_u64().to_le_bytes());
+    Vec::from_iter(words.take(STEP_BYTES / 8)).into_flattened()
 }

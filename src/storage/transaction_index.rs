@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use super::StorageError;
 use super::checked_file::{self, CheckedFile};
-use super::disk::{Disk, DiskFile, OpenMode};
+use super::disk::{Attribute, Disk, DiskFile, OpenMode};
 use super::producer_state::CompletedTransaction;
 use milena_wire::codec::digest;
 use milena_wire::model::{Offset, ProducerId};
@@ -187,14 +187,15 @@ impl TransactionIndex {
         file.write_at(&[IoSlice::new(&bytes)], 0)?;
         file.truncate(bytes.len() as u64)?;
         file.sync_data()?;
-        file.set_checksum(digest(&bytes));
+        // If a power loss takes only this, the index is rebuilt once more.
+        Attribute::Checksum.set(&*file, digest(&bytes));
         Ok(())
     }
 
     /// Makes the file count as corrupt until it is rebuilt.
     pub(crate) fn invalidate(&self) {
         if let Some(file) = &self.file {
-            file.set_checksum(u64::MAX);
+            Attribute::Checksum.set(&**file, u64::MAX);
         }
     }
 
@@ -203,7 +204,7 @@ impl TransactionIndex {
         self.mismatch
             .take_if(|it| checked_file::matches(&bytes, *it));
         if let Some(file) = self.file.as_ref().filter(|_| self.mismatch.is_none()) {
-            file.set_checksum(digest(&bytes));
+            Attribute::Checksum.set(&**file, digest(&bytes));
         }
     }
 

@@ -17,7 +17,7 @@ use super::journal::SharedJournal;
 use super::write_back::{DirtyShare, InFlightBytes, UnflushedBytes};
 use crate::deletion_hold::DeletionHold;
 use crate::runtime::disk_threads::DiskThreads;
-use milena_storage::disk::{Disk, DiskFile};
+use milena_storage::disk::{Disk, DiskFile, can_sync_all_of};
 use milena_storage::log_dir::truncated::TruncatedRetention;
 use milena_storage::log_dir::{LOCK_FILE, META_PROPERTIES};
 use milena_storage::{OpenFiles, ProducerMemory, StorageError, log_dir};
@@ -72,6 +72,8 @@ pub struct DeviceParts {
 /// The storage and health state that all logs of a directory share.
 pub struct Device {
     parts: DeviceParts,
+    /// Whether the file system can be flushed with one call.
+    can_sync_all: bool,
     unflushed: Arc<UnflushedBytes>,
     offline: AtomicBool,
     /// Whether the directory is closed to new partitions (KIP-1066).
@@ -106,7 +108,9 @@ impl Device {
     /// Creates a device that is online.
     pub fn new(parts: DeviceParts) -> Device {
         let floor = parts.limits.free_bytes_min;
+        let lock = parts.lock.upgrade();
         Device {
+            can_sync_all: lock.is_some_and(|lock| can_sync_all_of(&*parts.disk, &*lock)),
             space: FreeSpace::new(Arc::clone(&parts.disk), parts.path.clone(), floor),
             needs_space: watch::Sender::new(false),
             parts,
@@ -333,7 +337,8 @@ impl Device {
 
     /// Whether the whole directory can be flushed with one call.
     pub fn can_flush_whole(&self) -> bool {
-        self.parts.lock.strong_count() > 0 && self.parts.disk.can_sync_all()
+        let is_running = self.parts.lock.strong_count() > 0;
+        self.can_sync_all && is_running
     }
 
     /// Flushes everything written to this directory. Blocks.

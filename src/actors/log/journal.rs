@@ -7,7 +7,7 @@
 //!
 //! Invariant: no job waits for space in the journal. One that it declines flushes its segment.
 
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -33,8 +33,17 @@ pub(crate) struct SharedJournal {
     writer: Mutex<Writer>,
     is_open: AtomicBool,
     queue: Mutex<Queue>,
-    /// Cloned by each running flush that a journal could have replaced.
-    candidates: Arc<()>,
+    /// The number of running flushes that a journal could have replaced.
+    small_flushes: AtomicUsize,
+}
+
+/// Counts a flush in [`SharedJournal::small_flushes`] until it is dropped.
+struct SmallFlush<'a>(&'a AtomicUsize);
+
+impl Drop for SmallFlush<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Relaxed);
+    }
 }
 
 #[derive(Default)]
@@ -77,15 +86,15 @@ impl Device {
                 Err(declined) => job = declined,
             }
         }
-        let _candidate = small_at.map(|now| self.count_candidate(now));
+        let _counted = small_at.map(|now| self.count_small_flush(now));
         self.threads().run(move || job.run()).await
     }
 
     /// Counts a flush until the result is dropped. Creates the journal if another one is running.
-    fn count_candidate(self: &Arc<Self>, now: Moment) -> Arc<()> {
+    fn count_small_flush(self: &Arc<Self>, now: Moment) -> SmallFlush<'_> {
         let shared = self.journal();
-        let candidate = Arc::clone(&shared.candidates);
-        if Arc::strong_count(&candidate) > 2 && !shared.is_open() {
+        let is_another_running = shared.small_flushes.fetch_add(1, Relaxed) > 0;
+        if is_another_running && !shared.is_open() {
             let mut queue = lock(&shared.queue);
             if queue.next_creation.is_none_or(|due| due <= now) {
                 queue.next_creation = Some(now + CREATION_INTERVAL);
@@ -94,7 +103,7 @@ impl Device {
                 self.threads().begin(move || device.create_journal());
             }
         }
-        candidate
+        SmallFlush(&shared.small_flushes)
     }
 
     /// Blocks.

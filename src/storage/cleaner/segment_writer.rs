@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use crate::LogConfig;
 use crate::StorageError;
-use crate::disk::{Disk, DiskFile, OpenMode};
+use crate::disk::{Attribute, Disk, DiskFile, OpenMode};
 use crate::index_file::IndexEntry;
 use crate::offset_index::{self, OffsetEntry};
 use crate::recovery::IndexBuilder;
@@ -260,8 +260,8 @@ impl SegmentWriter {
             let file = self.files.create(kind)?;
             file.write_at(&[IoSlice::new(bytes)], 0)?;
             match kind {
-                FileKind::OffsetIndex => file.set_checksum(checksum),
-                FileKind::TransactionIndex => file.set_checksum(digest(bytes)),
+                FileKind::OffsetIndex => Attribute::IndexChecksum.set(&*file, checksum),
+                FileKind::TransactionIndex => Attribute::Checksum.set(&*file, digest(bytes)),
                 _ => {}
             }
             open.push((kind, file));

@@ -137,8 +137,9 @@ impl FaultyDisk {
     }
 
     /// Runs an action just before a file is next opened, as if another thread had been faster.
-    #[cfg(test)]
-    pub(crate) fn before_open(&self, name: String, action: impl FnOnce() + Send + 'static) {
+    #[cfg(any(test, feature = "test-support"))]
+    #[doc(hidden)]
+    pub fn before_open(&self, name: String, action: impl FnOnce() + Send + 'static) {
         lock(&self.faults).before_open = Some((name, Box::new(action)));
     }
 

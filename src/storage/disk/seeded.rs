@@ -75,6 +75,11 @@ impl SeededDisk {
         lock(&self.0).faults.space_left = bytes;
     }
 
+    /// Makes overwriting need free space, as on btrfs and ZFS.
+    pub fn copy_on_write(&self) {
+        lock(&self.0).faults.copies_on_write = true;
+    }
+
     /// Adds a fault rule.
     pub fn fail(&self, fault: Fault) {
         lock(&self.0).faults.add(fault);

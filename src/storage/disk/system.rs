@@ -9,6 +9,7 @@ use std::num::NonZeroU64;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -23,8 +24,8 @@ use milena_wire::model::Timestamp;
 
 /// The distance between two bytes probed to estimate whether a range is in the page cache.
 const CACHE_PROBE_STEP: usize = 128 << 10;
-/// The extended attribute with the checksum of a small file.
-const CHECKSUM_ATTRIBUTE: &str = "user.milena.checksum";
+/// The name of the extended attribute, whichever [meaning](super::Attribute) it has.
+const ATTRIBUTE: &str = "user.milena.checksum";
 
 /// The local file system.
 #[derive(Debug, Clone, Copy, Default)]
@@ -257,6 +258,8 @@ struct SystemFile {
     path: PathBuf,
     recent_writes: RecentWrites,
     inode: OnceLock<Option<(u64, u64)>>,
+    /// Whether the attribute was set since the last flush. fdatasync(2) need not write it.
+    has_new_attribute: AtomicBool,
 }
 
 /// Returns the positions to probe to estimate whether a range is in the page cache.
@@ -274,6 +277,7 @@ impl SystemFile {
             path: path.to_owned(),
             recent_writes: RecentWrites::default(),
             inode: OnceLock::new(),
+            has_new_attribute: AtomicBool::new(false),
         })
     }
 
@@ -333,18 +337,19 @@ impl DiskFile for SystemFile {
         })
     }
 
-    fn checksum(&self) -> Option<u64> {
+    fn attribute(&self) -> Option<u64> {
         let mut value = [0; 8];
-        let length = fgetxattr(&self.file, CHECKSUM_ATTRIBUTE, &mut value[..]).ok()?;
+        let length = fgetxattr(&self.file, ATTRIBUTE, &mut value[..]).ok()?;
         (length == value.len()).then_some(u64::from_be_bytes(value))
     }
 
-    fn set_checksum(&self, checksum: u64) {
-        let value = checksum.to_be_bytes();
-        if fsetxattr(&self.file, CHECKSUM_ATTRIBUTE, &value, XattrFlags::empty()).is_err() {
+    fn set_attribute(&self, value: u64) {
+        let value = value.to_be_bytes();
+        if fsetxattr(&self.file, ATTRIBUTE, &value, XattrFlags::empty()).is_err() {
             // An earlier value would make the file look damaged.
-            let _ = fremovexattr(&self.file, CHECKSUM_ATTRIBUTE);
+            let _ = fremovexattr(&self.file, ATTRIBUTE);
         }
+        self.has_new_attribute.store(true, Ordering::Release);
     }
 
     fn inode(&self) -> Option<(u64, u64)> {
@@ -404,7 +409,12 @@ impl DiskFile for SystemFile {
     }
 
     fn sync_data(&self) -> Result<(), StorageError> {
-        self.with_context("flush", self.file.sync_data())
+        let flushed = if self.has_new_attribute.swap(false, Ordering::AcqRel) {
+            self.file.sync_all()
+        } else {
+            self.file.sync_data()
+        };
+        self.with_context("flush", flushed)
     }
 
     fn set_modified(&self, modified: Timestamp) -> Result<(), StorageError> {
@@ -456,6 +466,13 @@ mod tests {
         assert_eq!(SystemDisk.read_file(&path, 100).unwrap(), b"new one");
         assert!(SystemDisk.read_file(&path, 3).is_err());
         assert_eq!(SystemDisk.list(directory.path()).unwrap().len(), 1);
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn a_file_system_of_unknown_kind_is_not_flushed_as_a_whole() {
+        let file = SystemDisk.open(Path::new("/proc/version"), OpenMode::Read);
+        assert!(!crate::disk::can_sync_all_of(&SystemDisk, &*file.unwrap()));
     }
 
     #[test]

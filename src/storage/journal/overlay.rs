@@ -186,8 +186,8 @@ impl DiskFile for PatchedFile {
         Ok(buffer.len())
     }
 
-    fn checksum(&self) -> Option<u64> {
-        self.file.checksum()
+    fn attribute(&self) -> Option<u64> {
+        self.file.attribute()
     }
 
     fn write_at(&self, _: &[IoSlice<'_>], _: u64) -> Result<(), StorageError> {

@@ -108,7 +108,7 @@ impl Replayer<'_> {
                 }
                 Ok(())
             })?;
-        if is_one_file_system && flushes_together(self.disk, written.len()) {
+        if is_one_file_system && flushes_together(self.disk, self.journal, written.len()) {
             self.disk.sync_all(self.journal)?;
         } else {
             for path in &written {

@@ -72,7 +72,7 @@ impl Log {
         now: Timestamp,
     ) -> Result<Option<Cleaning>, StorageError> {
         self.refuse_if_poisoned()?;
-        if Arc::strong_count(&self.cleaning_held) > 1 {
+        if self.is_cleaning_held() {
             return Ok(None);
         }
         let mut cleanable = *cleanable;
@@ -129,6 +129,11 @@ impl Log {
     pub fn hold_cleaning(&mut self) -> CleaningHold {
         self.cleanings += 1;
         self.pause_cleaning()
+    }
+
+    /// Whether a guard from [`Self::pause_cleaning`] lives. Each is a clone of the log's own reference.
+    pub(super) fn is_cleaning_held(&self) -> bool {
+        Arc::strong_count(&self.cleaning_held) > 1
     }
 
     /// Keeps new rounds of compaction from starting while the returned guard lives.

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::StorageError;
-use crate::disk::{DiskFile, OpenMode};
+use crate::disk::{Attribute, DiskFile, OpenMode};
 use crate::index_file::IndexEntry;
 use crate::offset_index::OffsetEntry;
 use crate::producer_state::batches::{marker_of, read_marker};
@@ -125,8 +125,8 @@ impl IndexCheck {
             return;
         };
         // The writer sets a checksum with each change, and that one is newer.
-        if index.checksum().is_none() {
-            index.set_checksum(*checksum);
+        if Attribute::Checksum.get(&**index).is_none() {
+            Attribute::Checksum.set(&**index, *checksum);
         }
         Mark::Here.set(segment);
         let shared = &reader.shared;

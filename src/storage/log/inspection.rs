@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::StorageError;
-use crate::disk::OpenMode;
+use crate::disk::{Attribute, OpenMode};
 use crate::log_dir::META_PROPERTIES;
 use crate::offset_index;
 use crate::scrub::damage::Damage;
@@ -239,7 +239,7 @@ impl LogReader {
         if !self.is_accepted_gap(gap) {
             let path = self.current().path(gap.end, FileKind::TimeIndex);
             let index = self.shared.disk.open(&path, OpenMode::Write)?;
-            index.set_checksum(gap.start.0.cast_unsigned());
+            Attribute::AcceptedGapStart.set(&*index, gap.start.0.cast_unsigned());
         }
         Ok(())
     }
@@ -249,7 +249,9 @@ impl LogReader {
     pub fn is_accepted_gap(&self, gap: &Range<Offset>) -> bool {
         let path = self.current().path(gap.end, FileKind::TimeIndex);
         let index = self.shared.disk.open(&path, OpenMode::Read);
-        let start = index.ok().and_then(|it| it.checksum());
+        let start = index
+            .ok()
+            .and_then(|index| Attribute::AcceptedGapStart.get(&*index));
         start.is_some_and(|it| it.cast_signed() <= gap.start.0)
     }
 

@@ -146,7 +146,7 @@ impl Log {
         let has_deleted = self
             .end_of_oldest(0)
             .is_some_and(|base| base < self.log_start_offset());
-        if !has_deleted || self.config.compacts || Arc::strong_count(&self.cleaning_held) > 1 {
+        if !has_deleted || self.config.compacts || self.is_cleaning_held() {
             return Ok(Vec::new());
         }
         let Some((search, first)) = self.first_retained()? else {

@@ -4,7 +4,7 @@
 //! also shows whether any earlier one has aborts, so recovery opens one file of most logs.
 //! Invariant: a mark only causes a rebuild from the segment, so a stale one is harmless.
 
-use crate::disk::DiskFile;
+use crate::disk::{Attribute, DiskFile};
 
 /// The values of the attribute.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -17,7 +17,7 @@ pub(crate) enum Mark {
 
 impl Mark {
     pub(crate) fn of(segment: &dyn DiskFile) -> Option<Mark> {
-        let value = segment.checksum()?;
+        let value = Attribute::AbortMark.get(segment)?;
         [Mark::Here, Mark::Earlier]
             .into_iter()
             .find(|it| *it as u64 == value)
@@ -25,7 +25,7 @@ impl Mark {
 
     pub(crate) fn set(self, segment: &dyn DiskFile) {
         if Mark::of(segment) != Some(self) {
-            segment.set_checksum(self as u64);
+            Attribute::AbortMark.set(segment, self as u64);
         }
     }
 }

@@ -8,7 +8,7 @@ use std::io::IoSlice;
 use std::path::Path;
 
 use super::{AbortedTransaction, ENTRY_SIZE};
-use crate::disk::{Disk, OpenMode};
+use crate::disk::{Attribute, Disk, OpenMode};
 use crate::{StorageError, checked_file};
 use milena_wire::codec::digest;
 use milena_wire::model::Offset;
@@ -149,7 +149,7 @@ pub(crate) fn append(
     }
     let bytes = entry.encode();
     file.write_at(&[IoSlice::new(&bytes)], length)?;
-    file.set_checksum(checked_file::extend(checksum, &bytes));
+    Attribute::Checksum.set(&*file, checked_file::extend(checksum, &bytes));
     Ok(true)
 }
 

@@ -42,8 +42,9 @@ pub(super) struct Content {
     pub(super) visible: Vec<u8>,
     durable: Vec<u8>,
     pending: Vec<Change>,
-    /// It survives a power loss even if the bytes do not.
-    pub(super) checksum: Option<u64>,
+    /// A new attribute survives a power loss independently of the bytes.
+    pub(super) attribute: Option<u64>,
+    durable_attribute: Option<u64>,
 }
 
 fn write(image: &mut Vec<u8>, position: usize, bytes: &[u8]) {
@@ -91,6 +92,10 @@ impl Content {
         }
     }
 
+    pub(super) fn flush_attribute(&mut self) {
+        self.durable_attribute = self.attribute;
+    }
+
     fn apply(&mut self, change: &Change) {
         match change {
             Change::Write { position, bytes } => write(&mut self.durable, *position, bytes),
@@ -115,6 +120,10 @@ impl Content {
             self.durable.resize(length, 0);
         }
         self.visible = self.durable.clone();
+        if self.attribute != self.durable_attribute && random.percent(50) {
+            self.flush_attribute();
+        }
+        self.attribute = self.durable_attribute;
     }
 
     fn settle(&mut self, odds: SurvivalOdds, random: &mut SplitMix64) {

@@ -44,6 +44,8 @@ pub(super) struct Faults {
     pub(super) failed_to_flush: bool,
     /// Bytes by which files may still grow.
     pub(super) space_left: Option<u64>,
+    /// Whether overwriting needs as much free space as appending.
+    pub(super) copies_on_write: bool,
     pub(super) skips_file_syncs: bool,
     pub(super) skips_directory_syncs: bool,
 }

@@ -3,6 +3,7 @@
 use std::io::{self, IoSlice};
 use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
 use super::faults::{Outcome, failure};
@@ -18,6 +19,8 @@ pub(super) struct SeededFile {
     run: u64,
     inode: Inode,
     path: PathBuf,
+    /// Whether the attribute was set through this handle since its last flush.
+    has_new_attribute: AtomicBool,
 }
 
 /// The largest position accepted, since files live in memory.
@@ -30,6 +33,7 @@ impl SeededFile {
             run,
             inode,
             path: path.to_owned(),
+            has_new_attribute: AtomicBool::new(false),
         }
     }
 
@@ -91,6 +95,14 @@ impl DiskFile for SeededFile {
                 takes_effect: false,
             } => 0,
         };
+        let is_short = |left: u64| left < wanted as u64;
+        if state.faults.copies_on_write
+            && start < content.visible.len()
+            && state.faults.space_left.is_some_and(is_short)
+        {
+            let path = self.path.clone();
+            return Err(StorageError::OutOfSpace { path });
+        }
         let growth = (start + wanted).saturating_sub(content.visible.len());
         let taken = state.faults.take_space(growth.min(wanted));
         let written = wanted - (growth.min(wanted) - taken);
@@ -137,6 +149,9 @@ impl DiskFile for SeededFile {
                 if !state.faults.skips_file_syncs {
                     content.flush();
                 }
+                if self.has_new_attribute.swap(false, Relaxed) {
+                    content.flush_attribute();
+                }
                 Ok(())
             }
             Outcome::Fails { takes_effect } => {
@@ -153,13 +168,14 @@ impl DiskFile for SeededFile {
         }
     }
 
-    fn checksum(&self) -> Option<u64> {
-        lock(&self.inode).checksum
+    fn attribute(&self) -> Option<u64> {
+        lock(&self.inode).attribute
     }
 
-    fn set_checksum(&self, checksum: u64) {
+    fn set_attribute(&self, value: u64) {
         if lock(&self.disk).run == self.run {
-            lock(&self.inode).checksum = Some(checksum);
+            lock(&self.inode).attribute = Some(value);
+            self.has_new_attribute.store(true, Relaxed);
         }
     }
 

@@ -228,7 +228,9 @@ impl Namespace {
             entries.flush();
             for node in entries.visible.values() {
                 if let Node::File(inode) = node {
-                    lock(inode).flush();
+                    let mut content = lock(inode);
+                    content.flush();
+                    content.flush_attribute();
                 }
             }
         });
