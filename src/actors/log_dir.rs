@@ -51,11 +51,10 @@ pub struct LogDir {
 impl LogDir {
     pub fn new(parts: DeviceParts, last_run: LastRun) -> LogDir {
         let device = Arc::new(Device::new(parts));
-        let topics = checkpoints::read_topics(&device);
-        let logs = OpenLogs::new(Arc::clone(&device), &last_run.checkpoints, topics.clone());
+        let logs = OpenLogs::new(Arc::clone(&device), last_run.replicas.clone());
         LogDir {
             logs: Arc::new(logs),
-            startup: Startup::new(Arc::clone(&device), last_run, topics),
+            startup: Startup::new(Arc::clone(&device), last_run),
             requested_scrub: Default::default(),
             device,
         }

@@ -1,7 +1,7 @@
 //! Reads and writes Kafka's checkpoint files: a version line, an entry count, then one line per
 //! entry (`CheckpointFile`, `OffsetCheckpointFile`).
 //!
-//! `actors::log_dir` reads them at startup and rewrites them periodically. A file is always
+//! `replica_state` reads them at startup and rewrites them periodically. A file is always
 //! replaced atomically, so a reader never sees a partial write.
 //!
 //! A wrong log start offset deletes records, so those files end with a checksum. It has the form of

@@ -1,7 +1,7 @@
 //! Reads and writes the four offset checkpoints of a log directory as a set.
 //!
-//! They are read before any log is opened and written by the log directory's actor. Stale
-//! checkpoints are safe: recovery scans more data, and the high watermark is recomputed.
+//! They identify a partition only by name. The broker reads them through `replica_state`, which adds
+//! the topic ids.
 
 use std::collections::BTreeMap;
 use std::path::Path;

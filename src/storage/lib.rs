@@ -8,8 +8,6 @@
 
 mod checked_file;
 pub mod checkpoint;
-#[doc(hidden)]
-pub mod checkpoint_topics;
 mod checkpoints;
 mod cleaner;
 pub mod closed_logs;
@@ -22,8 +20,6 @@ pub mod leader_epochs;
 mod log;
 mod log_config;
 pub mod log_dir;
-#[doc(hidden)]
-pub mod log_starts;
 mod offset_index;
 #[doc(hidden)]
 pub mod own_file;
@@ -35,6 +31,8 @@ pub mod rate_limiter;
 mod read_plan;
 mod recovery;
 #[doc(hidden)]
+pub mod replica_state;
+#[doc(hidden)]
 pub mod reserve;
 pub mod scrub;
 mod segment;
@@ -43,8 +41,6 @@ mod segment_times;
 mod simulation;
 mod time_index;
 pub mod transaction_index;
-#[doc(hidden)]
-pub mod unverified_starts;
 pub mod verify;
 
 pub use checkpoints::Checkpoints;

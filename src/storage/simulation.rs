@@ -11,10 +11,12 @@
 //! - a full disk changes nothing, and a poisoned log rejects appends
 //! - a crash during startup changes nothing
 //! - the log start offset never falls below its checkpoint
+//! - a recreated topic gets none of the stored offsets of its predecessor
 //!
 //! `tests.rs` runs a few seeds, or those selected by `MILENA_SEEDS` and `MILENA_SEED_FROM`. A
 //! failing script is shrunk and printed as a regression test.
 
+mod checkpoints;
 mod checks;
 mod journal;
 mod model;

@@ -97,7 +97,7 @@ pub(super) async fn scan(
 
 fn scan_log(candidate: &Candidate, now: Timestamp) -> Result<Cleanable, String> {
     let log = &candidate.log;
-    let cleaned = candidate.dir.logs.cleaned(&candidate.name);
+    let cleaned = candidate.dir.logs.cleaned(&candidate.name, log.topic_id);
     let upper = log.gauges.last_stable_offset();
     let cleanable = log.reader.cleanable(&log.config, cleaned, upper, now);
     cleanable.map_err(|error| error.to_string())
@@ -244,7 +244,7 @@ impl CleaningTask {
         let Candidate { name, dir, log, .. } = &self.candidate;
         let upto = self.cleaning.clean_until();
         if dir.logs.note_cleaned(name, &log.actor, upto)
-            && let Err(error) = dir.logs.write_cleaner_checkpoint()
+            && let Err(error) = dir.logs.write_checkpoints(false)
         {
             log::warn!(
                 "{name}: could not write the cleaner checkpoint, so a crash would repeat this compaction: {error}"

@@ -109,7 +109,10 @@ async fn compaction_keeps_the_last_record_of_each_key_and_writes_its_checkpoint(
     let fixture = Fixture::start(Arc::new(disk), &topic("t", 1, COMPACTED)).await;
     assert!(fixture.dir.startup.was_stopped_cleanly());
     assert_eq!(
-        fixture.dir.logs.cleaned(&TopicPartition::new("t", 0)),
+        fixture
+            .dir
+            .logs
+            .cleaned(&TopicPartition::new("t", 0), topic_id(1)),
         Some(Offset(4))
     );
     let _cleaner = fixture.start_cleaner(settings());

@@ -190,7 +190,7 @@ impl Repairer {
         let Some((key, partition)) = self
             .parts
             .partition(name)
-            .filter(|(key, _)| log.topic_id == Some(key.0))
+            .filter(|(key, _)| log.topic_id == key.0)
         else {
             return outcome;
         };

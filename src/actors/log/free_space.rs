@@ -209,7 +209,7 @@ impl FreeSpace {
     /// reserve and repeats it. Blocks.
     pub(crate) fn with_reserve(
         &self,
-        write: &dyn Fn() -> Result<(), StorageError>,
+        mut write: impl FnMut() -> Result<(), StorageError>,
     ) -> Result<(), StorageError> {
         loop {
             let written = write();

@@ -30,6 +30,7 @@ use milena_replication::log_location::{
     Directories, Facts, Found, OfflineReason, Recorded, Verdict,
 };
 use milena_storage::log_dir::{KnownDirectories, current_directory_name};
+use milena_storage::replica_state::Stored;
 use milena_wire::model::{DirectoryId, LOST_DIRECTORY, TopicId, TopicPartition};
 
 /// The maximum number of preferred directories kept for partitions that do not exist here yet.
@@ -354,10 +355,10 @@ impl LogDirs {
 
     /// Returns, during startup, the directory that has a checkpoint of this log.
     fn checkpointed_in(&self, name: &TopicPartition, topic: TopicId) -> Option<usize> {
-        let startups = || self.dirs.iter().map(|dir| &dir.startup);
-        startups()
-            .position(|it| it.has_checkpoints_of(name, topic))
-            .or_else(|| startups().position(|it| it.may_have_checkpoints_of(name, topic)))
+        let stored = || self.dirs.iter().map(|dir| dir.startup.stored(name, topic));
+        stored()
+            .position(Stored::is_own)
+            .or_else(|| stored().position(Stored::may_be_own))
             .filter(|_| !self.is_started.load(Ordering::Acquire))
     }
 
@@ -367,7 +368,7 @@ impl LogDirs {
         match place.chosen {
             _ if dir.device.is_offline() => Found::Failed,
             Some(may_be_elsewhere) => Found::Chosen { may_be_elsewhere },
-            None if !is_stale && dir.startup.may_have_checkpoints_of(name, topic) => Found::InUse,
+            None if !is_stale && dir.startup.stored(name, topic).may_be_own() => Found::InUse,
             None => Found::Unconfirmed,
         }
     }
@@ -494,8 +495,7 @@ impl LogDirs {
             || gauges.has_failed()
             || gauges.is_being_replaced()
             || gauges.gaps().is_lost();
-        let is_known =
-            log.topic_id == Some(topic_id) && (is_damaged || !gauges.gaps().is_pending());
+        let is_known = log.topic_id == topic_id && (is_damaged || !gauges.gaps().is_pending());
         is_known.then_some(!is_damaged)
     }
 
@@ -508,10 +508,8 @@ impl LogDirs {
         to: &LogDir,
         open_log: OpenLog,
     ) {
-        let cleaned = from.logs.cleaned(name);
         to.logs.end_future(name);
         to.logs.add(name.clone(), open_log);
-        to.logs.set_cleaned(name, cleaned);
         self.relocate(name, to);
         from.logs.remove(name);
     }

@@ -7,7 +7,6 @@
 pub(super) mod data_loss;
 mod duplicates;
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -19,6 +18,7 @@ use crate::runtime::clock::Clock;
 use milena_replication::data_loss::OtherReplicas;
 use milena_storage::log_dir::current_directory_name;
 use milena_storage::partition_metadata::{read_partition_metadata, write_partition_metadata};
+use milena_storage::replica_state::{ReplicaOffsets, Stored};
 use milena_storage::{
     ClosedLog, DamagedTail, Log, LogConfig, RecoveryInput, RecoveryOptions, RecoveryReport,
     StorageError,
@@ -54,8 +54,8 @@ pub(crate) struct LogLoader {
 /// A log that has been opened.
 pub(crate) struct LoadedLog {
     pub(crate) log: Log,
-    /// The checkpointed high watermark.
-    pub(crate) high_watermark: Offset,
+    /// The offsets that the previous run has stored.
+    pub(crate) stored: ReplicaOffsets,
     /// Set if the log may have lost segments: from its checkpointed start offset to its actual one.
     pub(crate) unchecked: Option<Range<Offset>>,
 }
@@ -89,7 +89,7 @@ impl LogLoader {
         } else {
             let is_known = self.is_known(&path)?;
             if !is_known {
-                self.drop_stale_checkpoints()?;
+                self.dir.logs.prepare_new_log(&self.name, self.topic_id)?;
                 if self.may_be_elsewhere {
                     return Ok(None);
                 }
@@ -100,40 +100,49 @@ impl LogLoader {
                     log::warn!(
                         "{error}; the log was set aside as {aside}, and is copied from its leader"
                     );
-                    self.drop_stale_checkpoints()?;
+                    self.dir.logs.prepare_new_log(&self.name, self.topic_id)?;
                     (self.recover(path, false, None)?, false)
                 }
                 log => (log?, is_known),
             }
         };
         for dir in self.earlier_directories() {
-            dir.logs.disown(&self.name);
+            dir.logs.remove(&self.name);
         }
         log.set_config(Arc::clone(&self.config));
         log.set_copy_boundary(self.boundary.clone());
         log.bound_open_files(Arc::clone(self.dir.device.open_files()));
         log.bound_producers(self.dir.device.producer_memory());
         log.watch_damage(Arc::clone(self.dir.logs.suspects()) as Arc<_>);
-        let high_watermark = if is_known {
-            self.own_entry(&self.dir.startup.checkpoints().high_watermarks)
-        } else {
-            Offset::ZERO
-        };
-        let start = self.input(is_known).log_start_offset..log.log_start_offset();
+        let stored = self.stored_offsets(is_known);
+        let start = stored.log_start..log.log_start_offset();
         let may_have_gaps = is_known && !is_unchanged && (log.segments() > 1 || !start.is_empty());
         Ok(Some(LoadedLog {
+            stored: stored.within(log.log_end_offset()),
             log,
-            high_watermark,
             unchecked: may_have_gaps.then_some(start),
         }))
     }
 
     /// Returns the other directories that had checkpoints of this log at startup.
     fn earlier_directories(&self) -> impl Iterator<Item = &Arc<LogDir>> {
-        self.dirs.all().iter().filter(|dir| {
-            !Arc::ptr_eq(dir, &self.dir)
-                && dir.startup.has_checkpoints_of(&self.name, self.topic_id)
-        })
+        self.dirs
+            .all()
+            .iter()
+            .filter(|dir| !Arc::ptr_eq(dir, &self.dir) && self.stored_in(dir).is_own())
+    }
+
+    fn stored_in(&self, dir: &LogDir) -> Stored {
+        dir.startup.stored(&self.name, self.topic_id)
+    }
+
+    /// Returns the offsets of the previous run, which apply only to a log that `is_known`.
+    fn stored_offsets(&self, is_known: bool) -> ReplicaOffsets {
+        if is_known {
+            self.stored_in(&self.dir).offsets()
+        } else {
+            ReplicaOffsets::ZERO
+        }
     }
 
     /// Reopens the log from its clean-shutdown state, if there is one and the files are unchanged.
@@ -185,11 +194,12 @@ impl LogLoader {
             self.dir.startup.progress().note_recovered(&path, &report);
             self.refuse_if_short(&path, log.log_start_offset()..log.log_end_offset())?;
         }
-        if log.log_end_offset() < input.recovery_point {
-            // Otherwise the next recovery would skip the validation of the records appended from
-            // now on.
-            self.dir.logs.forget_recovery_point(&self.name);
-            self.dir.logs.write_checkpoints(false)?;
+        let end = log.log_end_offset();
+        let stored = self.stored_offsets(is_known);
+        if stored.within(end) != stored {
+            self.dir
+                .logs
+                .limit_checkpoints(&self.name, self.topic_id, end)?;
         }
         self.flush_recovered(&mut log)?;
         Ok(log)
@@ -257,9 +267,9 @@ impl LogLoader {
             }
         }
         // A power loss can take the topic id from the directory, but not from the checkpoints.
-        let startup = &self.dir.startup;
-        let is_ours = startup.has_checkpoints_of(&self.name, self.topic_id);
-        let is_foreign = startup.has_checkpoints_of_other_topic(&self.name, self.topic_id);
+        let stored = self.stored_in(&self.dir);
+        let is_ours = stored.is_own();
+        let is_foreign = stored == Stored::OtherTopic;
         // The topic may have been recreated while this broker was down, and the leader has all its
         // records.
         let can_be_copied = self.can_be_copied();
@@ -313,24 +323,6 @@ impl LogLoader {
         }
     }
 
-    /// Durably removes the checkpoints of an earlier topic with this name, so that they are never
-    /// applied to this log, even after a crash.
-    fn drop_stale_checkpoints(&self) -> Result<(), StorageError> {
-        self.dir.logs.disown(&self.name);
-        if !self.dir.logs.has_checkpoints_of(&self.name) {
-            return Ok(());
-        }
-        match self.dir.logs.write_checkpoints(false) {
-            // The next periodic checkpoint writes them. After a crash before that, their topic id
-            // shows that they are stale.
-            Err(error) if error.is_passing() && self.dir.logs.has_topic_of(&self.name) => {
-                log::warn!("checkpoints were not written: {error}");
-                Ok(())
-            }
-            written => written,
-        }
-    }
-
     pub(crate) fn input(&self, is_known: bool) -> RecoveryInput {
         let unknown = RecoveryInput {
             topic_id: Some(self.topic_id),
@@ -340,21 +332,13 @@ impl LogLoader {
         if !is_known {
             return unknown;
         }
-        let checkpoints = self.dir.startup.checkpoints();
+        let stored = self.stored_offsets(is_known);
         RecoveryInput {
-            recovery_point: self.own_entry(&checkpoints.recovery_points),
-            log_start_offset: self.own_entry(&checkpoints.log_starts),
+            recovery_point: stored.recovery_point,
+            log_start_offset: stored.log_start,
             clean_shutdown: self.dir.startup.was_stopped_cleanly(),
             ..unknown
         }
-    }
-
-    /// Returns this log's offset in a checkpoint, or 0 if there is none or it is an earlier topic's.
-    fn own_entry(&self, checkpoint: &BTreeMap<TopicPartition, Offset>) -> Offset {
-        let startup = &self.dir.startup;
-        let is_foreign = startup.has_checkpoints_of_other_topic(&self.name, self.topic_id);
-        let entry = checkpoint.get(&self.name).filter(|_| !is_foreign);
-        entry.copied().unwrap_or(Offset::ZERO)
     }
 }
 

@@ -99,7 +99,7 @@ impl LogEndReporter {
         let partition = topic.partition(key.1)?;
         let name = TopicPartition::new(Arc::clone(&topic.name), key.1);
         let log_end = match self.dirs.open_log(&name) {
-            Some((_, log)) if log.topic_id == Some(key.0) => {
+            Some((_, log)) if log.topic_id == key.0 => {
                 let end_offset = log.reader.log_end_offset();
                 let has_records = log.reader.log_start_offset() < end_offset;
                 Some(LogEnd {

@@ -1,5 +1,4 @@
-//! The registry of a log directory: its open logs, incoming copies, and saved state of logs that
-//! are not open yet.
+//! The registry of a log directory: its open logs and incoming copies.
 //!
 //! A log is added when it is opened or moved here, and removed when it is deleted or moved away.
 //! Checkpointing, retention, the cleaner and the scrubber iterate over it. Invariant: nothing
@@ -7,31 +6,33 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
-use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use actix::prelude::*;
 use tokio::sync::Notify;
 
+use super::checkpoints::Requests;
 use super::suspects::Suspects;
 use crate::log::LogActor;
 use crate::log::device::{Device, lock};
 use crate::log::gauges::PartitionGauges;
-use milena_storage::checkpoint_topics::CheckpointTopics;
-use milena_storage::log_starts::{self, LogStarts};
+use milena_storage::replica_state::{ReplicaOffsets, ReplicaState, ReplicaStore, StoredReplicas};
 use milena_storage::scrub::{DamagedRanges, read_damaged_ranges};
-use milena_storage::{Checkpoints, LogConfig, LogReader};
+use milena_storage::{LogConfig, LogReader};
 use milena_wire::model::{Offset, TopicId, TopicPartition};
 
 /// An open log of the directory.
 #[derive(Clone)]
 pub struct OpenLog {
-    pub topic_id: Option<TopicId>,
+    pub topic_id: TopicId,
     pub reader: LogReader,
     /// The published high watermark and recovery point.
     pub gauges: Arc<PartitionGauges>,
     pub actor: Addr<LogActor>,
     pub config: Arc<LogConfig>,
+    /// The offset below which the log has been compacted. A truncation lowers it, so the cleaner reads
+    /// it with [`OpenLogs::cleaned`], and not from a clone.
+    pub(crate) cleaned: Offset,
 }
 
 impl OpenLog {
@@ -41,68 +42,65 @@ impl OpenLog {
             .gaps()
             .confirmed_start(self.reader.log_start_offset())
     }
+
+    /// Returns the offsets to checkpoint.
+    pub(super) fn state<'a>(&self, name: &'a TopicPartition) -> ReplicaState<'a> {
+        let high_watermark = self.gauges.high_watermark();
+        let (start, end) = self.reader.bounds();
+        ReplicaState {
+            name,
+            topic_id: self.topic_id,
+            end,
+            offsets: ReplicaOffsets {
+                recovery_point: self.gauges.recovery_point(),
+                log_start: self.gauges.gaps().confirmed_start(start),
+                high_watermark,
+                cleaned: self.cleaned,
+            },
+        }
+    }
 }
 
 /// The logs of one directory, by partition name.
 pub struct OpenLogs {
     device: Arc<Device>,
-    by_name: Mutex<BTreeMap<TopicPartition, OpenLog>>,
-    /// Logs that are being moved here.
-    future: Mutex<BTreeMap<TopicPartition, LogReader>>,
-    /// The offset up to which each open log has been compacted.
-    pub(super) cleaned: Mutex<BTreeMap<TopicPartition, Offset>>,
+    registry: Mutex<Registry>,
+    /// The durable offsets of all logs, including those that are not open.
+    pub(super) store: Mutex<ReplicaStore>,
+    /// The number of the last requested write that has succeeded. It is locked during each of them.
+    pub(super) completed_writes: tokio::sync::Mutex<u64>,
     suspects: Arc<Suspects>,
     /// Notified when the set of known corrupt ranges changes.
     damaged: Notify,
+}
+
+#[derive(Default)]
+pub(super) struct Registry {
+    pub(super) open: BTreeMap<TopicPartition, OpenLog>,
+    /// Logs that are being moved here.
+    future: BTreeMap<TopicPartition, LogReader>,
+    /// The logs that have left the directory, until a disk thread has removed them from the store.
+    pub(super) removed: BTreeSet<TopicPartition>,
+    pub(super) requests: Requests,
     /// The logs that may lack a segment.
-    gap_checks: Mutex<BTreeSet<TopicPartition>>,
+    gap_checks: BTreeSet<TopicPartition>,
     /// The corrupt ranges that a previous run found in logs that are not open.
-    expected_damages: Mutex<DamagedRanges>,
-    /// The startup checkpoints of logs that are not open: not opened yet, failed to open, or
-    /// unknown to the metadata.
-    pub(super) carried: Mutex<Checkpoints>,
-    /// The contents of the checkpoint files. Only disk threads lock it, while they write them.
-    pub(super) written: Mutex<Checkpoints>,
-    /// The topic ids that were written with them. It is locked after `written`.
-    pub(super) written_topics: Mutex<CheckpointTopics>,
-    /// The contents of `milena-log-starts`. `None` after a failed write, or if the previous run left
-    /// the file: all checkpoints must then be written. It is locked after `written`.
-    pub(super) written_starts: Mutex<Option<LogStarts>>,
-    /// The partitions of the writes that have failed since the last complete one. Some files may have
-    /// their new entries, so all must be written again. It is locked after `written`.
-    pub(super) attempted: Mutex<BTreeSet<TopicPartition>>,
-    /// The partitions whose log start offset waits for a write.
-    pub(super) moved_starts: Mutex<BTreeSet<TopicPartition>>,
-    /// The number of `checkpoint_bounds` calls. `bounds_kept` is how many of them a completed write
-    /// covers.
-    pub(super) bounds_moved: AtomicU64,
-    pub(super) bounds_kept: tokio::sync::Mutex<u64>,
+    expected_damages: DamagedRanges,
 }
 
 impl OpenLogs {
-    /// Creates an empty registry with the previous run's checkpoints.
-    pub(super) fn new(
-        device: Arc<Device>,
-        checkpoints: &Checkpoints,
-        topics: CheckpointTopics,
-    ) -> OpenLogs {
-        let has_starts = log_starts::exists(device.disk().as_ref(), device.path()).unwrap_or(true);
+    /// Creates an empty registry with the previous run's offsets.
+    pub(super) fn new(device: Arc<Device>, replicas: StoredReplicas) -> OpenLogs {
+        let store = ReplicaStore::new(Arc::clone(device.disk()), device.path().clone(), replicas);
         OpenLogs {
-            written_starts: Mutex::new((!has_starts).then(LogStarts::new)),
-            attempted: Mutex::default(),
-            moved_starts: Mutex::default(),
-            by_name: Mutex::default(),
-            future: Mutex::default(),
-            cleaned: Mutex::default(),
+            registry: Mutex::new(Registry {
+                expected_damages: expected_damages(&device),
+                ..Registry::default()
+            }),
+            store: Mutex::new(store),
+            completed_writes: tokio::sync::Mutex::default(),
             suspects: Arc::default(),
             damaged: Notify::new(),
-            gap_checks: Mutex::default(),
-            expected_damages: Mutex::new(expected_damages(&device)),
-            carried: Mutex::new(checkpoints.clone()),
-            written: Mutex::new(checkpoints.clone()),
-            written_topics: Mutex::new(topics),
-            bounds_moved: AtomicU64::new(0),
-            bounds_kept: tokio::sync::Mutex::default(),
             device,
         }
     }
@@ -113,7 +111,8 @@ impl OpenLogs {
 
     /// Returns all open logs.
     pub fn list(&self) -> Vec<(TopicPartition, OpenLog)> {
-        self.by_name()
+        self.registry()
+            .open
             .iter()
             .map(|(name, log)| (name.clone(), log.clone()))
             .collect()
@@ -121,16 +120,16 @@ impl OpenLogs {
 
     /// Returns the number of open logs.
     pub fn count(&self) -> usize {
-        self.by_name().len()
+        self.registry().open.len()
     }
 
     pub fn open_log(&self, partition: &TopicPartition) -> Option<OpenLog> {
-        self.by_name().get(partition).cloned()
+        self.registry().open.get(partition).cloned()
     }
 
     /// Returns the reader of a partition's log, if it is open in this directory.
     pub fn reader_of(&self, partition: &TopicPartition) -> Option<LogReader> {
-        let open_logs = self.by_name();
+        let open_logs = &self.registry().open;
         open_logs.get(partition).map(|log| log.reader.clone())
     }
 
@@ -141,7 +140,7 @@ impl OpenLogs {
         at_most: usize,
         mut visit: impl FnMut(&LogReader) -> Option<T>,
     ) -> SearchResult<T> {
-        let open_logs = self.by_name();
+        let open_logs = &self.registry().open;
         let from = partition.map_or(Bound::Unbounded, Bound::Excluded);
         let mut last: Option<&TopicPartition> = None;
         for (name, log) in open_logs
@@ -164,7 +163,7 @@ impl OpenLogs {
 
     /// Returns the non-empty logs that have compaction enabled.
     pub fn compacted(&self) -> Vec<(TopicPartition, OpenLog)> {
-        let open_logs = self.by_name();
+        let open_logs = &self.registry().open;
         open_logs
             .iter()
             .filter(|(_, log)| {
@@ -176,19 +175,17 @@ impl OpenLogs {
 
     /// Adds a log that was opened or moved here.
     pub fn add(&self, partition: TopicPartition, log: OpenLog) {
-        let cleaned = lock(&self.carried).cleaned.get(&partition).copied();
-        // Drop a cleaner checkpoint beyond the log end. The log has lost records, and new ones
-        // would count as clean.
-        let cleaned = cleaned.filter(|upto| *upto <= log.reader.log_end_offset());
-        self.set_cleaned(&partition, cleaned);
-        let expected = lock(&self.expected_damages).remove(&partition);
+        let expected = self.registry().expected_damages.remove(&partition);
         if let Some(ranges) = expected {
             log.reader.expect_damages(&ranges);
         }
         let is_damaged = log.reader.damages_count() > 0;
         let is_unchecked = log.gauges.gaps().is_pending();
-        self.by_name().insert(partition.clone(), log);
-        self.disown(&partition);
+        {
+            let mut registry = self.registry();
+            registry.removed.remove(&partition);
+            registry.open.insert(partition.clone(), log);
+        }
         if is_damaged {
             self.suspects.wake();
         }
@@ -200,25 +197,25 @@ impl OpenLogs {
         }
     }
 
-    /// Removes a log that was deleted or moved away.
+    /// Removes a log that was deleted or moved away, whether or not it was open. The next checkpoints
+    /// omit it.
     pub fn remove(&self, partition: &TopicPartition) {
-        self.by_name().remove(partition);
-        lock(&self.gap_checks).remove(partition);
-        self.set_cleaned(partition, None);
+        let mut registry = self.registry();
+        registry.open.remove(partition);
+        registry.gap_checks.remove(partition);
+        registry.removed.insert(partition.clone());
     }
 
     /// Removes all logs after the directory has failed, and returns their number.
     pub fn vacate(&self) -> usize {
-        lock(&self.future).clear();
-        let mut open_logs = self.by_name();
-        let count = open_logs.len();
-        open_logs.clear();
-        count
+        let mut registry = self.registry();
+        registry.future.clear();
+        std::mem::take(&mut registry.open).len()
     }
 
     /// Updates the configuration of an open log, and returns whether it changed.
     pub fn reconfigure(&self, partition: &TopicPartition, config: &Arc<LogConfig>) -> bool {
-        let mut open_logs = self.by_name();
+        let open_logs = &mut self.registry().open;
         let log = open_logs.get_mut(partition);
         let log = log.filter(|log| log.config != *config);
         log.map(|log| log.config = Arc::clone(config)).is_some()
@@ -226,42 +223,35 @@ impl OpenLogs {
 
     /// Registers a future log: a copy that is being moved here.
     pub fn begin_future(&self, partition: TopicPartition, copy: LogReader) {
-        lock(&self.future).insert(partition, copy);
+        self.registry().future.insert(partition, copy);
     }
 
     /// Unregisters a partition's future log.
     pub fn end_future(&self, partition: &TopicPartition) {
-        lock(&self.future).remove(partition);
+        self.registry().future.remove(partition);
     }
 
     /// Returns the future logs.
     pub fn list_future(&self) -> Vec<(TopicPartition, LogReader)> {
-        let future = lock(&self.future);
+        let future = &self.registry().future;
         future
             .iter()
             .map(|(n, log)| (n.clone(), log.clone()))
             .collect()
     }
 
-    /// Returns the offset up to which a log has been compacted, if any.
-    pub fn cleaned(&self, partition: &TopicPartition) -> Option<Offset> {
-        lock(&self.cleaned).get(partition).copied()
-    }
-
-    /// Sets or clears the offset up to which a log has been compacted.
-    pub fn set_cleaned(&self, partition: &TopicPartition, upto: Option<Offset>) {
-        let mut cleaned = lock(&self.cleaned);
-        match upto {
-            Some(upto) => cleaned.insert(partition.clone(), upto),
-            None => cleaned.remove(partition),
-        };
+    /// Returns the offset below which the log of a topic has been compacted, if it has been.
+    pub fn cleaned(&self, partition: &TopicPartition, topic_id: TopicId) -> Option<Offset> {
+        let registry = self.registry();
+        let log = registry.open.get(partition)?;
+        (log.topic_id == topic_id && log.cleaned > Offset::ZERO).then_some(log.cleaned)
     }
 
     /// Lowers the cleaner checkpoint after a truncation to `end`, so that new records count as
     /// dirty.
     pub fn note_truncated(&self, partition: &TopicPartition, end: Offset) {
-        if let Some(upto) = lock(&self.cleaned).get_mut(partition) {
-            *upto = end.min(*upto);
+        if let Some(log) = self.registry().open.get_mut(partition) {
+            log.cleaned = end.min(log.cleaned);
         }
     }
 
@@ -273,12 +263,13 @@ impl OpenLogs {
         actor: &Addr<LogActor>,
         upto: Offset,
     ) -> bool {
-        let open_logs = self.by_name();
-        let Some(log) = open_logs.get(partition).filter(|log| log.actor == *actor) else {
+        let mut registry = self.registry();
+        let log = registry.open.get_mut(partition);
+        let Some(log) = log.filter(|log| log.actor == *actor) else {
             return false;
         };
         // The log may have been truncated in the meantime.
-        self.set_cleaned(partition, Some(upto.min(log.reader.log_end_offset())));
+        log.cleaned = upto.min(log.reader.log_end_offset());
         true
     }
 
@@ -288,12 +279,12 @@ impl OpenLogs {
         let behind = |log: &&OpenLog| {
             has_journal || log.gauges.recovery_point() < log.reader.log_end_offset()
         };
-        self.by_name().values().filter(behind).count()
+        self.registry().open.values().filter(behind).count()
     }
 
     /// Moves the recovery points of the `closed` logs to their ends, after the device was synced.
     pub fn note_flushed(&self, closed: &[TopicPartition]) {
-        let open_logs = self.by_name();
+        let open_logs = &self.registry().open;
         for log in closed.iter().filter_map(|name| open_logs.get(name)) {
             log.gauges.set_recovery_point(log.reader.log_end_offset());
         }
@@ -306,7 +297,7 @@ impl OpenLogs {
 
     /// Returns the corrupt ranges that the previous run found in logs that are not open yet.
     pub fn expected_damages(&self) -> DamagedRanges {
-        lock(&self.expected_damages).clone()
+        self.registry().expected_damages.clone()
     }
 
     /// Waits until the set of known corrupt ranges changes.
@@ -320,18 +311,19 @@ impl OpenLogs {
 
     /// Queues a log for a comparison of its gaps with another replica.
     pub(crate) fn request_gap_check(&self, partition: &TopicPartition) {
-        lock(&self.gap_checks).insert(partition.clone());
+        self.registry().gap_checks.insert(partition.clone());
     }
 
     /// Empties that queue.
     pub(crate) fn take_gap_checks(&self) -> BTreeSet<TopicPartition> {
-        std::mem::take(&mut *lock(&self.gap_checks))
+        std::mem::take(&mut self.registry().gap_checks)
     }
 
     /// Returns all known corrupt ranges.
     pub fn known_damages(&self) -> DamagedRanges {
-        let mut known = self.expected_damages();
-        for (name, log) in self.by_name().iter() {
+        let registry = self.registry();
+        let mut known = registry.expected_damages.clone();
+        for (name, log) in &registry.open {
             if log.reader.damages_count() > 0 {
                 known.insert(name.clone(), log.reader.damages());
             }
@@ -339,8 +331,8 @@ impl OpenLogs {
         known
     }
 
-    pub(super) fn by_name(&self) -> MutexGuard<'_, BTreeMap<TopicPartition, OpenLog>> {
-        lock(&self.by_name)
+    pub(super) fn registry(&self) -> MutexGuard<'_, Registry> {
+        lock(&self.registry)
     }
 }
 

@@ -10,13 +10,14 @@ use std::sync::Arc;
 
 use super::ownership_check::OwnershipCheck;
 pub use super::ownership_check::{ConfiguredDirectories, DirectoryRefused};
+use milena_storage::StorageError;
 use milena_storage::closed_logs::{ClosedLogs, read_closed_logs};
 use milena_storage::disk::{Disk, DiskFile};
 use milena_storage::journal::{self, JOURNAL_FILE};
 use milena_storage::log_dir::{
     self, CleanShutdown, DirectoryRole, KnownDirectories, MetaProperties, Owner, QUORUM_DIRECTORY,
 };
-use milena_storage::{Checkpoints, StorageError, log_starts, unverified_starts};
+use milena_storage::replica_state::StoredReplicas;
 use milena_wire::CollectTree as _;
 use milena_wire::model::{BrokerId, ClusterId, DirectoryId, Timestamp, TopicPartition, Uuid};
 
@@ -31,7 +32,7 @@ pub struct OpenedDirectory {
     /// The previous broker epoch, if that broker was killed and the machine has not rebooted since.
     /// No written data is lost in that case.
     pub killed_epoch: Option<i64>,
-    pub checkpoints: Checkpoints,
+    pub replicas: StoredReplicas,
     /// The state of the logs at the previous shutdown, if it was clean.
     pub closed_logs: ClosedLogs,
     /// The partitions found.
@@ -53,8 +54,9 @@ impl OpenedDirectory {
     /// Checks log start offsets that have no checksum. Call it before the logs are opened.
     pub fn adopt_log_starts(&mut self, disk: &dyn Disk, now: Timestamp) {
         let was_clean = self.clean_shutdown.is_some();
-        let adopted =
-            unverified_starts::adopt(disk, &self.path, &mut self.checkpoints, was_clean, now);
+        let adopted = self
+            .replicas
+            .verify_starts(disk, &self.path, was_clean, now);
         if let Err(error) = adopted {
             log::warn!("{error}; the log start offsets of this directory are used unverified");
         }
@@ -386,20 +388,7 @@ fn take(
     lock: Arc<dyn DiskFile>,
 ) -> Result<OpenedDirectory, StorageError> {
     let clean_shutdown = log_dir::take_clean_shutdown(disk, path)?;
-    let mut is_damaged = false;
-    let mut checkpoints = Checkpoints::read(disk, path, |error| {
-        log::warn!("{error}; it is rebuilt from the logs, and no record is lost");
-        is_damaged = true;
-    })?;
-    if clean_shutdown.is_none() {
-        log_starts::apply(disk, path, &mut checkpoints)?;
-    } else if log_starts::exists(disk, path)? {
-        // An earlier release has run since, and may have truncated the logs.
-        log_starts::remove(disk, path)?;
-    }
-    if is_damaged {
-        unless_full(checkpoints.write(None, disk, path))?;
-    }
+    let replicas = StoredReplicas::read(disk, path, clean_shutdown.is_some())?;
     let was_killed = clean_shutdown.is_none() && !is_new;
     let closed_logs = clean_shutdown
         .and_then(|clean| clean.closed_logs)
@@ -426,7 +415,7 @@ fn take(
         killed_epoch: was_killed
             .then(|| log_dir::epoch_of_this_boot(disk, path))
             .flatten(),
-        checkpoints,
+        replicas,
         closed_logs: closed_logs.unwrap_or_default(),
         partitions,
         strange: listing.unknown.iter().map(shown).collect(),

@@ -11,15 +11,15 @@ use super::recovery_progress::RecoveryProgress;
 use crate::log::device::{Device, lock};
 use crate::runtime::disk_threads::DiskThreads;
 use milena_replication::PartitionKey;
-use milena_storage::checkpoint_topics::CheckpointTopics;
 use milena_storage::closed_logs::{ClosedLogs, write_closed_logs};
-use milena_storage::{Checkpoints, ClosedLog, StorageError};
+use milena_storage::replica_state::{Stored, StoredReplicas};
+use milena_storage::{ClosedLog, StorageError};
 use milena_wire::model::{TopicId, TopicPartition};
 
 /// The state that the previous run left in a directory.
 #[derive(Default)]
 pub struct LastRun {
-    pub checkpoints: Checkpoints,
+    pub replicas: StoredReplicas,
     /// Whether it shut down after flushing everything.
     pub stopped_cleanly: bool,
     /// The state of its logs at shutdown, if that was clean.
@@ -29,8 +29,7 @@ pub struct LastRun {
 /// The inputs for opening the logs of one directory.
 pub struct Startup {
     device: Arc<Device>,
-    checkpoints: Checkpoints,
-    checkpoint_topics: CheckpointTopics,
+    replicas: StoredReplicas,
     stopped_cleanly: bool,
     /// The state of closed logs: from the previous run until they are opened, and from this run
     /// during shutdown.
@@ -46,15 +45,10 @@ pub struct Startup {
 }
 
 impl Startup {
-    pub(super) fn new(
-        device: Arc<Device>,
-        last_run: LastRun,
-        checkpoint_topics: CheckpointTopics,
-    ) -> Startup {
+    pub(super) fn new(device: Arc<Device>, last_run: LastRun) -> Startup {
         Startup {
             device,
-            checkpoints: last_run.checkpoints,
-            checkpoint_topics,
+            replicas: last_run.replicas,
             stopped_cleanly: last_run.stopped_cleanly,
             closed: Mutex::new(last_run.closed_logs),
             progress: RecoveryProgress::new(last_run.stopped_cleanly),
@@ -66,30 +60,9 @@ impl Startup {
         }
     }
 
-    /// The checkpoints as they were at startup.
-    pub fn checkpoints(&self) -> &Checkpoints {
-        &self.checkpoints
-    }
-
-    /// Whether the checkpoints of this name are known to belong to a topic with another id.
-    pub(crate) fn has_checkpoints_of_other_topic(
-        &self,
-        name: &TopicPartition,
-        id: TopicId,
-    ) -> bool {
-        self.checkpoint_topics.get(name).is_some_and(|it| *it != id)
-    }
-
-    /// Whether the previous run had the log of this topic id open under this name.
-    pub(crate) fn has_checkpoints_of(&self, name: &TopicPartition, id: TopicId) -> bool {
-        self.checkpoint_topics.get(name) == Some(&id)
-    }
-
-    /// Whether this name has checkpoints that are not known to belong to another topic. Earlier
-    /// releases did not record the topic ids.
-    pub(crate) fn may_have_checkpoints_of(&self, name: &TopicPartition, id: TopicId) -> bool {
-        self.checkpoints.high_watermarks.contains_key(name)
-            && !self.has_checkpoints_of_other_topic(name, id)
+    /// Returns what the previous run has stored about the replica of a topic.
+    pub(crate) fn stored(&self, name: &TopicPartition, topic_id: TopicId) -> Stored {
+        self.replicas.find(name, topic_id)
     }
 
     /// Whether the previous run shut down after flushing everything.

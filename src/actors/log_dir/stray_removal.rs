@@ -117,7 +117,7 @@ impl LogDirs {
         };
         let removed = dir.device.run(remove).await;
         if !is_set_aside && matches!(removed, Ok(true)) {
-            dir.logs.disown(&partition);
+            dir.logs.remove(&partition);
             self.forget(&partition);
         } else if !is_set_aside {
             self.release(&partition);

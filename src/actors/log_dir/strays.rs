@@ -77,7 +77,7 @@ impl LogDirs {
             let copies = location.duplicates.iter().chain([&location.dir]);
             for dir in copies.filter(|dir| !dir.device.is_offline()) {
                 if let Ok(true) = delete_if_among(&dir.device, &name, &deleted, unique) {
-                    dir.logs.disown(&name);
+                    dir.logs.remove(&name);
                 } else if let Err(error) = set_aside_if_unidentified(&dir.device, &name, unique) {
                     log::warn!(
                         "{name} is no longer assigned to this broker, but its log could not be set aside: {error}"
@@ -100,7 +100,7 @@ impl LogDirs {
             match dir.device.threads().run(delete).await {
                 Ok(Ok(true)) => {
                     count += 1;
-                    dir.logs.disown(&name);
+                    dir.logs.remove(&name);
                     self.forget(&name);
                 }
                 // It will be reported as a partition that belongs to no topic.

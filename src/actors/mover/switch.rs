@@ -25,8 +25,9 @@ use crate::log_dir::assignment::LogDirs;
 use crate::log_dir::open_logs::OpenLog;
 use crate::runtime::probe::{self, Point};
 use milena_storage::log_dir::{DirectoryRole, current_directory_name};
+use milena_storage::replica_state::{ReplicaOffsets, ReplicaState};
 use milena_storage::{CleaningHold, CopyError, CopySettings, Log, LogReader, StorageError};
-use milena_wire::model::{Offset, Timestamp, TopicPartition, Uuid};
+use milena_wire::model::{Offset, Timestamp, TopicId, TopicPartition, Uuid};
 
 /// The maximum bytes to copy while appends are blocked.
 const HELD_BYTES_MAX: usize = 1 << 20;
@@ -172,7 +173,7 @@ impl LogActor {
         self.device = Arc::clone(&to.device);
         log.set_config(Arc::clone(&self.config));
         let reader = log.reader();
-        let topic_id = log.topic_id();
+        let topic_id = topic_id_of(&log);
         publish_gauges(&log, &self.gauges);
         self.bytes_unflushed = 0;
         self.dirty = Default::default();
@@ -183,6 +184,7 @@ impl LogActor {
             gauges: Arc::clone(&self.gauges),
             actor: ctx.address(),
             config: Arc::clone(&self.config),
+            cleaned: from.logs.cleaned(name, topic_id).unwrap_or(Offset::ZERO),
         };
         dirs.move_log(name, from, to, open_log);
         if let Some(partition) = &self.partition {
@@ -223,8 +225,6 @@ impl Finalizer {
     }
 
     fn rename(&self, copy: &Log, log: &Log) -> Result<Box<Log>, CopyError> {
-        let start = log.log_start_offset();
-        let end = log.log_end_offset();
         let disk = self.to.device.disk().as_ref();
         let parent = self.to.device.path();
         let from = copy.directory();
@@ -235,10 +235,17 @@ impl Finalizer {
                 into.display()
             )));
         }
-        let expected = self
-            .to
-            .logs
-            .expect_log(&self.name, start, end, self.high_watermark);
+        let expected = self.to.logs.expect_log(ReplicaState {
+            name: &self.name,
+            topic_id: topic_id_of(log),
+            end: log.log_end_offset(),
+            offsets: ReplicaOffsets {
+                recovery_point: log.log_end_offset(),
+                log_start: log.log_start_offset(),
+                high_watermark: self.high_watermark,
+                cleaned: Offset::ZERO,
+            },
+        });
         let renamed = expected.and_then(|()| {
             disk.rename(from, &into)?;
             disk.sync_dir(parent)
@@ -256,7 +263,7 @@ impl Finalizer {
                 Ok(Box::new(new))
             }
             Err(error) => {
-                self.to.logs.disown(&self.name);
+                self.to.logs.remove(&self.name);
                 if let Err(worse) = disk.rename(&into, from)
                     && !worse.is_not_found()
                 {
@@ -270,6 +277,11 @@ impl Finalizer {
             }
         }
     }
+}
+
+fn topic_id_of(log: &Log) -> TopicId {
+    log.topic_id()
+        .expect("the loader opens each log with its topic id")
 }
 
 /// Renames the old log's directory for deletion and returns its new path. Blocks; runs on the

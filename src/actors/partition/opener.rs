@@ -467,7 +467,7 @@ impl PartitionOpener {
             self.broker,
             assignment,
             rules,
-            loaded.high_watermark,
+            loaded.stored.high_watermark,
             self.clock.now(),
         );
         let watch =
@@ -505,11 +505,12 @@ impl PartitionOpener {
             partition.do_send(reassign);
         }
         let open_log = OpenLog {
-            topic_id: Some(site.key.0),
+            topic_id: site.key.0,
             reader,
             gauges,
             actor: log.clone(),
             config: settings,
+            cleaned: loaded.stored.cleaned,
         };
         dir.logs.add(name.clone(), open_log);
         HostedPartition {

@@ -376,7 +376,7 @@ fn start_directory(
         metrics: environment.metrics.clone(),
     };
     let last_run = LastRun {
-        checkpoints: taken.checkpoints,
+        replicas: taken.replicas,
         stopped_cleanly: taken.clean_shutdown.is_some(),
         closed_logs: taken.closed_logs,
     };

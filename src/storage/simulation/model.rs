@@ -107,6 +107,8 @@ pub(super) struct Model {
     pub(super) floor: i64,
     /// The highest log start offset that an interrupted operation may have produced.
     pub(super) start_max: i64,
+    /// The highest log end offset at which the offsets were passed to the checkpoints.
+    pub(super) checkpointed_end: i64,
     /// The target offset of an interrupted truncation.
     pub(super) cut: Option<i64>,
     /// The number of truncations.

@@ -14,7 +14,7 @@ use crate::disk::seeded::SeededDisk;
 use crate::producer_state::ProducerEntry;
 use crate::{AppendError, Appended, DeletedFiles, FlushJob, Log, ReadPlan, StorageError};
 use milena_wire::model::{
-    LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp, TopicPartition,
+    LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp, TopicId, TopicPartition, Uuid,
 };
 use milena_wire::record::{BatchBuilder, Codec, EndTransactionMarker, ValidBatch, next_sequence};
 
@@ -35,6 +35,9 @@ pub(super) struct Flushing {
 pub(super) struct TestLog {
     pub(super) name: TopicPartition,
     pub(super) path: PathBuf,
+    pub(super) topic_id: TopicId,
+    /// Whether the directory of an earlier topic may still be in place.
+    pub(super) has_predecessor: bool,
     /// `None` while the log is offline.
     pub(super) log: Option<Log>,
     pub(super) model: Model,
@@ -72,6 +75,8 @@ impl TestLog {
         TestLog {
             name,
             path,
+            topic_id: Uuid([1; 16]),
+            has_predecessor: false,
             log: None,
             model: Model::default(),
             epoch: 0,
@@ -81,6 +86,18 @@ impl TestLog {
             ended: CrashKind::Kill,
             records: 0,
         }
+    }
+
+    /// Replaces the partition with that of a new topic, whose log is not open yet.
+    pub(super) fn recreate(&mut self) {
+        if let Some(log) = &mut self.log {
+            log.retire();
+        }
+        *self = TestLog {
+            topic_id: Uuid([self.topic_id.0[0] + 1; 16]),
+            has_predecessor: true,
+            ..TestLog::new(self.name.clone(), self.path.clone())
+        };
     }
 
     fn make(

@@ -125,6 +125,14 @@ pub(super) enum Step {
         log: usize,
     },
     Checkpoint,
+    /// Makes a log's start offset durable, as DeleteRecords does.
+    CheckpointStart {
+        log: usize,
+    },
+    /// Deletes the log, and creates one of another topic with the same name.
+    Recreate {
+        log: usize,
+    },
     Wait {
         ms: i64,
     },
@@ -156,6 +164,8 @@ pub(super) enum Step {
     LimitSpace {
         bytes: u64,
     },
+    /// From here on, overwriting needs free space.
+    CopyOnWrite,
     Repair,
 }
 
@@ -219,6 +229,72 @@ pub(super) fn script_with_any_journal(seed: u64) -> Script {
             .extend(&flush[..random.pick(&[0, 1, 2, 2, 3, 3, 3])]);
     }
     script
+}
+
+/// Like [`script_with_any_journal`], but checkpoints most deletions, and two of three seeds recreate
+/// their topics. Some have a copy-on-write file system.
+pub(super) fn script_with_any_recreation(seed: u64) -> Script {
+    let mut script = script_with_any_journal(seed);
+    let mut random = SplitMix64::new(seed ^ 0x7091c);
+    for step in std::mem::take(&mut script.steps) {
+        script.steps.push(step);
+        if let Step::DeleteRecords { log, .. } = step
+            && random.percent(70)
+        {
+            script.steps.push(Step::CheckpointStart { log });
+        }
+        if !seed.is_multiple_of(3) && random.percent(4) {
+            let log = random.index(script.settings.logs);
+            script.steps.extend(recreation(&mut random, log));
+        }
+    }
+    if random.percent(30) {
+        script.steps.insert(0, Step::CopyOnWrite);
+    }
+    script
+}
+
+/// Returns the steps from a deletion of records in one topic to a crash of its successor. Each write of
+/// the checkpoints may meet a fault, and any step may be left out.
+fn recreation(random: &mut SplitMix64, log: usize) -> Vec<Step> {
+    let trouble = |random: &mut SplitMix64| match random.below(5) {
+        0 => fault(random),
+        1 => crash(random),
+        2 => Step::Repair,
+        _ => Step::LimitSpace {
+            bytes: random.pick(&[0, 0, 20, 40, 60, 80]),
+        },
+    };
+    let write = Step::Run {
+        log,
+        producer: 0,
+        batches: 1 + random.index(5),
+        bytes: 10,
+    };
+    let commit = [
+        write,
+        Step::BeginFlush { log },
+        Step::EndFlush { log },
+        Step::HighWatermark { log, share: 100 },
+    ];
+    let mut steps = Vec::from(commit);
+    steps.extend([
+        Step::DeleteRecords { log, share: 80 },
+        trouble(random),
+        Step::CheckpointStart { log },
+        trouble(random),
+        Step::Recreate { log },
+        Step::Repair,
+    ]);
+    steps.extend(commit);
+    steps.extend([
+        trouble(random),
+        Step::Checkpoint,
+        Step::Repair,
+        Step::Crash(end(random)),
+    ]);
+    steps.retain(|_| random.percent(85));
+    steps
 }
 
 fn settings(random: &mut SplitMix64) -> LogSettings {

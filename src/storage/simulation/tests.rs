@@ -1,7 +1,7 @@
 mod quorum;
 mod regression;
 
-use super::script::{script, script_with_any_journal};
+use super::script::{script, script_with_any_recreation};
 use super::shrink::{as_test, shrink};
 use super::*;
 
@@ -26,7 +26,7 @@ fn log_invariants_hold_under_random_faults() {
     let from = number("MILENA_SEED_FROM", 0);
     let mut failures = Vec::new();
     for seed in from..from + number("MILENA_SEEDS", SEEDS) {
-        let script = script_with_any_journal(seed);
+        let script = script_with_any_recreation(seed);
         if run(&script, InjectedBug::Nothing).is_err() {
             failures.push(report(seed, &script));
         }
@@ -60,4 +60,16 @@ fn acknowledgement_before_the_flush_is_detected() {
 #[test]
 fn unclean_start_without_a_new_epoch_is_detected() {
     assert!(is_detected(InjectedBug::NoNewEpoch, 200));
+}
+
+#[test]
+fn checkpoints_that_outlive_their_topic_are_detected() {
+    let fails = |seed| {
+        run(
+            &script_with_any_recreation(seed),
+            InjectedBug::StaleCheckpoints,
+        )
+        .is_err()
+    };
+    assert!((0..400).any(fails));
 }

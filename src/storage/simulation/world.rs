@@ -1,12 +1,13 @@
 //! A simulated log directory, driven through clean shutdowns, crashes and restarts.
 //!
-//! It follows the broker's protocol: checkpoints as `LogDir` writes them, a new leader epoch after
+//! It follows the broker's protocol: the same store of checkpoints, a new leader epoch after
 //! every unclean startup, and the same shutdown order. After a restart, each log must be in a state
 //! that its model allowed beforehand.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
+use super::checkpoints;
 use super::checks::{self, ensure, without_faults};
 use super::journal::TestJournal;
 use super::model::Fault;
@@ -17,11 +18,13 @@ use crate::closed_logs::{ClosedLogs, read_closed_logs, write_closed_logs};
 use crate::disk::seeded::SeededDisk;
 use crate::disk::{Disk, OpenMode};
 use crate::log_dir::{
-    CleanShutdown, current_directory_name, take_clean_shutdown, write_clean_shutdown,
+    CleanShutdown, current_directory_name, retire_partition, take_clean_shutdown,
+    write_clean_shutdown,
 };
-use crate::{Checkpoints, Log, LogConfig, RecoveryInput, StorageError};
+use crate::replica_state::{ReplicaOffsets, ReplicaStore, StoredReplicas};
+use crate::{ClosedLog, Log, LogConfig, RecoveryInput, StorageError};
 use milena_random::SplitMix64;
-use milena_wire::model::{LeaderEpoch, Offset, Timestamp};
+use milena_wire::model::{LeaderEpoch, Offset, Timestamp, Uuid};
 
 /// A bug injected on purpose, to test that the checks detect it.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -35,6 +38,8 @@ pub(super) enum InjectedBug {
     NoNewEpoch,
     /// A flush is acknowledged when it starts.
     EarlyFlushAck,
+    /// A log is created although the checkpoints of its predecessor may have no topic id.
+    StaleCheckpoints,
 }
 
 /// The disk, logs and checkpoints of one run.
@@ -47,10 +52,7 @@ pub(super) struct World {
     config: Arc<LogConfig>,
     pub(super) partitions: Vec<TestLog>,
     journal: TestJournal,
-    /// The content of the checkpoint files.
-    written: Checkpoints,
-    /// The checkpoint entries kept for logs that could not be opened.
-    carried: Checkpoints,
+    store: ReplicaStore,
     end: CrashKind,
     unclean: bool,
     bug: InjectedBug,
@@ -73,14 +75,13 @@ impl World {
             TestLog::new(name, path)
         });
         let mut world = World {
+            store: new_store(&disk, StoredReplicas::default()),
             disk,
             random: SplitMix64::new(!seed),
             now: 1_000_000,
             config: Arc::new(config(settings)),
             partitions: partitions.collect(),
             journal: TestJournal::new(settings.journal_bytes),
-            written: Checkpoints::default(),
-            carried: Checkpoints::default(),
             end: CrashKind::Kill,
             unclean: false,
             bug,
@@ -146,9 +147,15 @@ impl World {
             | Step::EndTransaction { log, .. }
             | Step::Follow { log, .. } => self.write(log % self.partitions.len(), step),
             Step::Checkpoint => {
-                self.write_checkpoints(false);
+                self.write_checkpoints();
                 Ok(())
             }
+            Step::CheckpointStart { log } => {
+                let at = log % self.partitions.len();
+                checkpoints::write_start(&mut self.store, &mut self.partitions, at, &self.disk);
+                Ok(())
+            }
+            Step::Recreate { log } => self.recreate(log % self.partitions.len()),
             Step::Wait { ms } => {
                 self.now += ms;
                 Ok(())
@@ -166,6 +173,10 @@ impl World {
             }
             Step::LimitSpace { bytes } => {
                 self.disk.limit_space(Some(bytes));
+                Ok(())
+            }
+            Step::CopyOnWrite => {
+                self.disk.copy_on_write();
                 Ok(())
             }
             Step::Repair => {
@@ -301,7 +312,7 @@ impl World {
     /// Writes the checkpoints after a truncation, before any further append. A stale recovery point
     /// would cover new, unflushed bytes.
     fn checkpoint_cut(&mut self, log: usize) {
-        if !self.write_checkpoints(true) {
+        if !self.write_checkpoints() {
             let count = self.partitions.len();
             self.partitions[log % count].log = None;
         }
@@ -354,52 +365,15 @@ impl World {
         )
     }
 
-    /// Computes the current checkpoints as `LogDir` does.
-    fn checkpoints(&self) -> Checkpoints {
-        let mut checkpoints = self.carried.clone();
-        for partition in &self.partitions {
-            let Some(log) = &partition.log else {
-                // A log that has failed stays registered, and so keeps its start offset.
-                let start = self.written.log_starts.get_key_value(&partition.name);
-                let start = start.map(|(name, start)| (name.clone(), *start));
-                checkpoints.log_starts.extend(start);
-                continue;
-            };
-            if log.log_end_offset() == Offset::ZERO {
-                continue;
-            }
-            let name = || partition.name.clone();
-            checkpoints
-                .recovery_points
-                .insert(name(), log.recovery_point());
-            let high_watermark = Offset(partition.model.high_watermark);
-            checkpoints.high_watermarks.insert(name(), high_watermark);
-            if log.log_start_offset() > Offset::ZERO {
-                checkpoints
-                    .log_starts
-                    .insert(name(), log.log_start_offset());
-            }
-        }
-        checkpoints
+    /// Writes the checkpoints and returns whether that succeeded.
+    fn write_checkpoints(&mut self) -> bool {
+        checkpoints::write_all(&mut self.store, &mut self.partitions, false, &self.disk).is_ok()
     }
 
-    /// Writes the checkpoints and returns whether that succeeded.
-    fn write_checkpoints(&mut self, force: bool) -> bool {
-        let current = self.checkpoints();
-        let before = (!force).then_some(&self.written);
-        let written = current.write(before, &self.disk, Path::new(DIRECTORY));
-        for partition in &mut self.partitions {
-            let start = current.log_starts.get(&partition.name).copied();
-            let start = start.unwrap_or_default().0;
-            partition.model.start_max = partition.model.start_max.max(start);
-            if written.is_ok() && !self.disk.has_ended() {
-                partition.model.floor = start;
-            }
-        }
-        if written.is_ok() {
-            self.written = current;
-        }
-        written.is_ok()
+    fn recreate(&mut self, at: usize) -> Result<(), Fault> {
+        self.partitions[at].recreate();
+        let opened = self.open(at, false, ReplicaOffsets::ZERO, None);
+        self.adopt(at, opened, false)
     }
 
     /// Shuts down in the broker's order and restarts.
@@ -453,22 +427,14 @@ impl World {
             }
         }
         self.journal.close()?;
-        let mut checkpoints = self.checkpoints();
-        for partition in self
-            .partitions
-            .iter()
-            .filter(|_| together && failed.is_none())
-        {
-            let points = &mut checkpoints.recovery_points;
-            if let (Some(point), Some(log)) = (points.get_mut(&partition.name), &partition.log) {
-                *point = log.log_end_offset();
-            }
-        }
-        checkpoints.write(None, &self.disk, directory)?;
-        for partition in &mut self.partitions {
-            let start = checkpoints.log_starts.get(&partition.name).copied();
-            partition.model.floor = start.unwrap_or_default().0;
-        }
+        self.store.rewrite_checkpoints();
+        let are_flushed = together && failed.is_none();
+        checkpoints::write_all(
+            &mut self.store,
+            &mut self.partitions,
+            are_flushed,
+            &self.disk,
+        )?;
         let digest = write_closed_logs(&self.disk, directory, closed)?;
         match failed {
             Some(error) => Err(error),
@@ -540,12 +506,12 @@ impl World {
             // A broker that cannot read its directory does not start, so simulate a repair.
             self.disk.repair();
             match self.take() {
-                Ok(taken) => Ok(taken.map(|(_, checkpoints)| (None, checkpoints))),
+                Ok(taken) => Ok(taken.map(|(_, replicas)| (None, replicas))),
                 Err(_) if self.disk.has_ended() => Ok(None),
                 Err(again) => Err(format!("it does not start: {error}, {again}")),
             }
         })?;
-        let Some((clean, checkpoints)) = taken else {
+        let Some((clean, replicas)) = taken else {
             return Ok(());
         };
         self.unclean = false;
@@ -553,44 +519,49 @@ impl World {
         let mut closed = digest.map_or_else(ClosedLogs::new, |digest| {
             read_closed_logs(&self.disk, Path::new(DIRECTORY), digest)
         });
-        self.carried = checkpoints.clone();
-        let mut created = Vec::new();
+        self.store = new_store(&self.disk, replicas.clone());
         for at in 0..self.partitions.len() {
-            let closed = closed.remove(&self.partitions[at].name);
-            let opened = self.open(at, clean.is_some(), &checkpoints, closed);
+            let partition = &self.partitions[at];
+            let closed = closed.remove(&partition.name);
+            let stored = replicas.find(&partition.name, partition.topic_id).offsets();
+            let opened = self.open(at, clean.is_some(), stored, closed);
             if self.disk.has_ended() {
                 return Ok(());
             }
-            let partition = &mut self.partitions[at];
-            match opened {
-                Ok((mut log, was_there)) => {
-                    if !was_there {
-                        // The checkpoints may belong to an earlier topic with the same name.
-                        partition.model.floor = 0;
-                        created.push(at);
-                    }
-                    if clean.is_none() && self.bug != InjectedBug::NoNewEpoch {
-                        partition.epoch += 1;
-                    }
-                    log.assign_epoch(LeaderEpoch(partition.epoch));
-                    partition.log = Some(log);
-                    self.carried.recovery_points.remove(&partition.name);
-                    self.carried.log_starts.remove(&partition.name);
-                    self.carried.high_watermarks.remove(&partition.name);
-                }
-                Err(error) if matches!(error, StorageError::Corrupt { .. }) => {
-                    return Err(format!("{} does not open: {error}", partition.name));
-                }
-                Err(_) => {
-                    self.unclean = true;
-                    // The log stays offline in this run, but its leader epoch still advances.
+            if let Ok((_, true)) = opened {
+                checkpoints::check_read(&self.partitions[at], stored)?;
+            }
+            self.adopt(at, opened, clean.is_some())?;
+        }
+        self.journal.create(&self.disk);
+        Ok(())
+    }
+
+    /// Puts a log online, or leaves it offline until the next startup.
+    fn adopt(
+        &mut self,
+        at: usize,
+        opened: Result<(Log, bool), StorageError>,
+        was_clean: bool,
+    ) -> Result<(), Fault> {
+        let partition = &mut self.partitions[at];
+        match opened {
+            Ok((mut log, _)) => {
+                if !was_clean && self.bug != InjectedBug::NoNewEpoch {
                     partition.epoch += 1;
                 }
+                log.assign_epoch(LeaderEpoch(partition.epoch));
+                partition.log = Some(log);
+            }
+            Err(error @ StorageError::Corrupt { .. }) => {
+                return Err(format!("{} does not open: {error}", partition.name));
+            }
+            Err(_) => {
+                self.unclean = true;
+                // The log stays offline in this run, but its leader epoch still advances.
+                partition.epoch += 1;
             }
         }
-        self.written = checkpoints;
-        self.correct_checkpoints(&created);
-        self.journal.create(&self.disk);
         Ok(())
     }
 
@@ -607,74 +578,71 @@ impl World {
         Ok(())
     }
 
-    /// Lowers any checkpointed recovery point beyond its log's end before appends resume. Otherwise
-    /// the next recovery would trust the new data without scanning it. Also removes the start offsets
-    /// of the logs that were `created` in this run.
-    fn correct_checkpoints(&mut self, created: &[usize]) {
-        let written = &self.written.recovery_points;
-        let ends_before = |partition: &TestLog| {
-            let end = partition.log.as_ref().map(Log::log_end_offset);
-            let point = written.get(&partition.name);
-            end.zip(point).is_some_and(|(end, point)| end < *point)
-        };
-        let starts = &self.written.log_starts;
-        let has_stale_start =
-            |at: usize| created.contains(&at) && starts.contains_key(&self.partitions[at].name);
-        let wrong: Vec<usize> = (0..self.partitions.len())
-            .filter(|at| ends_before(&self.partitions[*at]) || has_stale_start(*at))
-            .collect();
-        if !wrong.is_empty() && !self.write_checkpoints(false) {
-            for at in wrong {
-                self.partitions[at].log = None;
-                self.unclean = true;
-            }
-        }
-    }
-
-    fn take(&self) -> Result<Option<(Option<CleanShutdown>, Checkpoints)>, StorageError> {
+    fn take(&self) -> Result<Option<(Option<CleanShutdown>, StoredReplicas)>, StorageError> {
         let directory = Path::new(DIRECTORY);
         let clean = take_clean_shutdown(&self.disk, directory)?;
-        let checkpoints = Checkpoints::read(&self.disk, directory, |_| {})?;
-        Ok(Some((clean, checkpoints)))
+        let replicas = StoredReplicas::read(&self.disk, directory, clean.is_some())?;
+        Ok(Some((clean, replicas)))
     }
 
+    /// Opens a log in the order of the broker's loader, and returns whether it had a directory.
     fn open(
-        &self,
+        &mut self,
         at: usize,
         clean_shutdown: bool,
-        checkpoints: &Checkpoints,
-        closed: Option<crate::ClosedLog>,
+        stored: ReplicaOffsets,
+        closed: Option<ClosedLog>,
     ) -> Result<(Log, bool), StorageError> {
-        let partition = &self.partitions[at];
+        self.delete_predecessor(at)?;
+        let partition = &mut self.partitions[at];
         let disk: Arc<dyn Disk> = Arc::new(self.disk.clone());
         let now = Timestamp(self.now);
-        let path: &PathBuf = &partition.path;
-        let was_there = disk.exists(path)?;
-        let input = if was_there {
-            let or_zero = |offset: Option<&Offset>| offset.copied().unwrap_or(Offset::ZERO);
-            RecoveryInput {
-                recovery_point: or_zero(checkpoints.recovery_points.get(&partition.name)),
-                log_start_offset: or_zero(checkpoints.log_starts.get(&partition.name)),
-                clean_shutdown,
-                ..RecoveryInput::unknown()
-            }
-        } else {
-            RecoveryInput::unknown()
-        };
+        let path = || partition.path.clone();
         let config = || Arc::clone(&self.config);
-        if let Some(closed) = closed
-            && let Some(log) = Log::reopen(
-                Arc::clone(&disk),
-                path.clone(),
-                config(),
-                &input,
-                &closed,
-                now,
-            )?
-        {
-            return Ok((log, was_there));
+        let mut input = RecoveryInput {
+            topic_id: Some(partition.topic_id),
+            ..RecoveryInput::unknown()
+        };
+        if !disk.exists(&partition.path)? {
+            partition.model.floor = 0;
+            if self.store.remove(&partition.name) && self.bug != InjectedBug::StaleCheckpoints {
+                self.store
+                    .flush_before_creating(&partition.name, partition.topic_id)?;
+            }
+            return Log::open(disk, path(), config(), &input, now).map(|(log, _)| (log, false));
         }
-        Log::open(disk, path.clone(), config(), &input, now).map(|(log, _)| (log, was_there))
+        input.recovery_point = stored.recovery_point;
+        input.log_start_offset = stored.log_start;
+        input.clean_shutdown = clean_shutdown;
+        if let Some(closed) = closed
+            && let Some(log) =
+                Log::reopen(Arc::clone(&disk), path(), config(), &input, &closed, now)?
+        {
+            return Ok((log, true));
+        }
+        let (log, _) = Log::open(disk, path(), config(), &input, now)?;
+        let end = log.log_end_offset();
+        if stored.within(end) != stored {
+            self.store
+                .limit_to(&partition.name, partition.topic_id, end);
+            self.store.flush()?;
+        }
+        Ok((log, true))
+    }
+
+    /// Durably renames the directory of an earlier topic, if it may still be in place.
+    fn delete_predecessor(&mut self, at: usize) -> Result<(), StorageError> {
+        let partition = &mut self.partitions[at];
+        if partition.has_predecessor {
+            let directory = Path::new(DIRECTORY);
+            if self.disk.exists(&partition.path)? {
+                let unique = Uuid(u128::from(self.random.next_u64()).to_be_bytes());
+                retire_partition(&self.disk, directory, &partition.name, unique)?;
+            }
+            self.disk.sync_dir(directory)?;
+            partition.has_predecessor = self.disk.has_ended();
+        }
+        Ok(())
     }
 
     /// Checks each recovered log against its model, then updates the model to match.
@@ -701,6 +669,10 @@ impl World {
         }
         Ok(())
     }
+}
+
+fn new_store(disk: &SeededDisk, replicas: StoredReplicas) -> ReplicaStore {
+    ReplicaStore::new(Arc::new(disk.clone()), DIRECTORY.into(), replicas)
 }
 
 fn config(settings: &LogSettings) -> LogConfig {

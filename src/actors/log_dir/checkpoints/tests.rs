@@ -1,17 +1,17 @@
-//! Tests that checkpoints are written only when they change.
+//! Tests of what the checkpoints contain, and of when they are written.
 
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::partition::host::tests::fixture::{DIRECTORY, Fixture, topic};
+use crate::partition::host::tests::fixture::{DIRECTORY, Fixture, topic, topic_id};
 use milena_storage::checkpoint::{
     CLEANER_CHECKPOINT, HIGH_WATERMARK_CHECKPOINT, LOG_START_CHECKPOINT, RECOVERY_POINT_CHECKPOINT,
     read_offsets,
 };
-use milena_storage::disk::MemoryDisk;
 use milena_storage::disk::counting::CountingDisk;
 use milena_storage::disk::seeded::SeededDisk;
-use milena_storage::log_starts;
+use milena_storage::disk::{Disk, FaultyDisk, MemoryDisk};
+use milena_storage::own_file::OwnFile;
 use milena_storage::reserve::Reserve;
 use milena_wire::model::{Offset, TopicPartition};
 
@@ -50,7 +50,8 @@ async fn only_changed_checkpoints_are_written() {
     fixture.write(1, "b").await.unwrap();
     assert_eq!(round(&fixture)[1], Some(2));
     let name = TopicPartition::new("t", 0);
-    fixture.dir.logs.set_cleaned(&name, Some(Offset(1)));
+    let log = fixture.dir.logs.open_log(&name).unwrap();
+    assert!(fixture.dir.logs.note_cleaned(&name, &log.actor, Offset(1)));
     assert_eq!(round(&fixture)[0], Some(1));
     assert_eq!(round(&fixture), [None; 3]);
     fixture.dir.logs.remove(&name);
@@ -115,9 +116,9 @@ async fn a_deletion_survives_crashes_and_a_clean_stop_leaves_it_in_kafkas_checkp
     );
     write_and_delete(&fixture, 1, 4).await;
     let directory = Path::new(DIRECTORY);
-    assert!(log_starts::exists(&disk, directory).unwrap());
+    assert!(disk.exists(&OwnFile::LogStarts.path(directory)).unwrap());
     fixture.stop().await;
-    assert!(!log_starts::exists(&disk, directory).unwrap());
+    assert!(!disk.exists(&OwnFile::LogStarts.path(directory)).unwrap());
     let starts = read_offsets(&disk, &directory.join(LOG_START_CHECKPOINT)).unwrap();
     assert_eq!(starts[&TopicPartition::new("t", 0)], Offset(4));
 }
@@ -139,4 +140,55 @@ async fn deletions_on_a_disk_without_space_use_the_reserve_and_survive_a_crash()
     }
     let fixture = Fixture::start(Arc::new(disk.copy(|_| true)), &topics).await;
     assert_eq!(fixture.log_start(1).await, 3);
+}
+
+/// Crashes a broker whose topic `t` has three records, and leaves it the checkpoints of an earlier
+/// topic of that name, as a full disk does.
+async fn crash_with_earlier_checkpoints(disk: &FaultyDisk) {
+    let fixture = Fixture::start(Arc::new(disk.clone()), &topic("t", 2, &[])).await;
+    for value in ["a", "b", "c"] {
+        fixture.write(2, value).await.unwrap();
+    }
+    drop(fixture);
+    let write = |file: &str, value: &str| {
+        let text = format!("0\n1\nt 0 {value}\n");
+        disk.write_file_atomically(&Path::new(DIRECTORY).join(file), text.as_bytes())
+            .unwrap();
+    };
+    for file in FILES.iter().chain([&LOG_START_CHECKPOINT]) {
+        write(file, "2");
+    }
+    write("milena-checkpoint-topics", &topic_id(1).to_string());
+}
+
+#[actix::test]
+async fn a_recreated_topic_does_not_count_as_compacted() {
+    tokio::time::pause();
+    let disk = FaultyDisk::new(Arc::new(MemoryDisk::new()));
+    crash_with_earlier_checkpoints(&disk).await;
+    let fixture = Fixture::start(Arc::new(disk), &topic("t", 2, &[])).await;
+    fixture.dir.logs.write_checkpoints(false).unwrap();
+    assert_eq!(entry(&fixture, CLEANER_CHECKPOINT), None);
+}
+
+#[actix::test]
+async fn a_log_that_opens_during_a_write_does_not_get_the_start_of_its_predecessor() {
+    tokio::time::pause();
+    let name = TopicPartition::new("t", 0);
+    let elsewhere = Fixture::start(Arc::new(MemoryDisk::new()), &topic("t", 2, &[])).await;
+    elsewhere.write(2, "a").await.unwrap();
+    let new_log = elsewhere.dir.logs.open_log(&name).unwrap();
+
+    let disk = FaultyDisk::new(Arc::new(MemoryDisk::new()));
+    crash_with_earlier_checkpoints(&disk).await;
+    let fixture = Fixture::start(Arc::new(disk.clone()), &[]).await;
+    let logs = Arc::clone(&fixture.dir.logs);
+    let file = format!("{HIGH_WATERMARK_CHECKPOINT}.tmp");
+    disk.before_open(file, move || logs.add(name, new_log));
+    fixture.dir.logs.write_checkpoints(true).unwrap();
+    assert_eq!(fixture.dir.logs.count(), 1);
+    drop(fixture);
+
+    let fixture = Fixture::start(Arc::new(disk), &topic("t", 2, &[])).await;
+    assert_eq!(fixture.log_start(2).await, 0);
 }

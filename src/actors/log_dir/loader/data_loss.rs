@@ -15,6 +15,7 @@ use milena_replication::data_loss::{OpeningReplica, Verdict};
 use milena_storage::StorageError;
 use milena_storage::disk::Disk;
 use milena_storage::partition_metadata::read_partition_metadata;
+use milena_storage::replica_state::{ReplicaOffsets, Stored};
 use milena_wire::model::Offset;
 
 impl LogLoader {
@@ -51,15 +52,17 @@ impl LogLoader {
         path: &Path,
         found: Range<Offset>,
     ) -> Result<(), StorageError> {
-        if startup.has_checkpoints_of_other_topic(&self.name, self.topic_id) {
-            return Ok(());
-        }
-        let (recovery_point, high_watermark) = self.checkpointed(startup);
+        let stored = match startup.stored(&self.name, self.topic_id) {
+            Stored::OtherTopic => return Ok(()),
+            stored if self.is_of_last_run() => stored.offsets(),
+            // The replica was created after startup, so the offsets are those of an earlier one.
+            _ => ReplicaOffsets::ZERO,
+        };
         let replica = OpeningReplica {
             others: self.others,
             is_unverified: self.is_unverified,
-            recovery_point,
-            high_watermark,
+            recovery_point: stored.recovery_point,
+            high_watermark: stored.high_watermark,
             may_lack_unflushed: startup.may_lack_records(),
         };
         match replica.check(found) {
@@ -88,23 +91,6 @@ impl LogLoader {
     pub(super) fn is_of_last_run(&self) -> bool {
         let startup = &self.dir.startup;
         !startup.has_ended() || startup.lost().contains(&self.key())
-    }
-
-    /// Returns the checkpointed recovery point and high watermark. For a partition created after
-    /// startup they would belong to an earlier topic of the same name, so they are zero.
-    fn checkpointed(&self, startup: &Startup) -> (Offset, Offset) {
-        let is_of_last_run = self.is_of_last_run();
-        let of_last_run = |offset: Option<&Offset>| {
-            offset
-                .filter(|_| is_of_last_run)
-                .copied()
-                .unwrap_or(Offset::ZERO)
-        };
-        let checkpoints = startup.checkpoints();
-        (
-            of_last_run(checkpoints.recovery_points.get(&self.name)),
-            of_last_run(checkpoints.high_watermarks.get(&self.name)),
-        )
     }
 
     /// Whether a copy belongs to this topic and has records. A log that was never written has no

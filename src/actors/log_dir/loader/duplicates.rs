@@ -13,6 +13,7 @@ use super::data_loss::has_segments;
 use crate::log_dir::LogDir;
 use milena_storage::log_dir::{DirectoryRole, current_directory_name, rename_partition};
 use milena_storage::partition_metadata::read_partition_metadata;
+use milena_storage::replica_state::Stored;
 use milena_storage::{Log, StorageError};
 use milena_wire::model::{LeaderEpoch, Offset, Uuid};
 
@@ -77,12 +78,11 @@ impl LogLoader {
             Ok(None) | Err(StorageError::Corrupt { .. }) => {}
             Err(error) => return Err(error),
         }
-        if dir.startup.has_checkpoints_of(&self.name, self.topic_id) {
+        let stored = self.stored_in(dir);
+        if stored.is_own() {
             return Ok(true);
         }
-        let is_foreign = dir
-            .startup
-            .has_checkpoints_of_other_topic(&self.name, self.topic_id);
+        let is_foreign = stored == Stored::OtherTopic;
         if is_foreign || !self.others.rely_on_local_replica() || !has_segments(disk, &path)? {
             return Ok(false);
         }

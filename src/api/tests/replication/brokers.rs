@@ -311,7 +311,7 @@ impl BrokerProcess {
             metrics: Default::default(),
         };
         let last_run = LastRun {
-            checkpoints: taken.checkpoints,
+            replicas: taken.replicas,
             ..LastRun::default()
         };
         let found = taken.partitions.into_iter().map(|name| (name, 0));

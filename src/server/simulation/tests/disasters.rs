@@ -19,8 +19,8 @@ use super::reassignment::{connect, create_named};
 use super::*;
 use crate::broker::BrokerHandle;
 use milena_quorum::raft::recovery::SurvivingLog;
-use milena_storage::checkpoint_topics;
 use milena_storage::log_dir::truncated::Truncated;
+use milena_storage::replica_state::read_topic_ids;
 use milena_wire::model::{BrokerId, TopicPartition};
 use milena_wire::record::{ConsumerRecords, batches, verify_crc};
 
@@ -301,7 +301,7 @@ impl Cluster {
         for node in self.nodes.values() {
             let disk = node.disk();
             let directory = Path::new(DIRECTORY);
-            let known = checkpoint_topics::read(&*disk, directory).unwrap_or_default();
+            let known = read_topic_ids(&*disk, directory).unwrap_or_default();
             topics.extend(TOPICS.iter().map(|(topic, _)| *topic).filter(|topic| {
                 disk.exists(&directory.join(format!("{topic}-0"))).unwrap()
                     && !known.contains_key(&TopicPartition::new(*topic, 0))

@@ -22,6 +22,7 @@ use milena_storage::disk::{Disk, MemoryDisk};
 use milena_storage::log_dir::KnownDirectories;
 use milena_storage::log_dir::truncated::TruncatedRetention;
 use milena_storage::partition_metadata::write_partition_metadata;
+use milena_storage::replica_state::StoredReplicas;
 use milena_storage::{Checkpoints, CleaningHold, Log, OpenFiles};
 use milena_wire::model::{DirectoryId, LOST_DIRECTORY, Offset, TopicPartition, Uuid};
 
@@ -77,7 +78,7 @@ fn other_with(disk: &Arc<dyn Disk>, checkpoints: Checkpoints) -> (Arc<LogDir>, M
     };
     let last_run = LastRun {
         stopped_cleanly: true,
-        checkpoints,
+        replicas: StoredReplicas::join(checkpoints, &BTreeMap::new()),
         ..LastRun::default()
     };
     (Arc::new(LogDir::new(parts, last_run)), jobs)

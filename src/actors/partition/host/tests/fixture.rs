@@ -243,7 +243,7 @@ impl Fixture {
             metrics: Default::default(),
         };
         let last_run = LastRun {
-            checkpoints: taken.checkpoints,
+            replicas: taken.replicas,
             stopped_cleanly: taken.clean_shutdown.is_some(),
             closed_logs: taken.closed_logs,
         };

@@ -15,6 +15,7 @@ use milena_metadata::MetadataRecord;
 use milena_replication::FetchRefusal;
 use milena_replication::data_loss::OtherReplicas;
 use milena_storage::disk::{Call, Disk, FaultyDisk, MemoryDisk};
+use milena_storage::replica_state::read_topic_ids;
 use milena_wire::model::{BrokerId, DirectoryId, TopicPartition};
 
 const NOT_LEADER: &str = "this broker does not lead the partition";
@@ -264,8 +265,9 @@ async fn a_partition_that_was_moved_to_another_broker_ends_here_and_its_log_is_d
     moved.wait().await;
     assert_eq!(shown(&fixture), (1, 0));
     assert_eq!(fixture.dirs.counts(), [1]);
-    let checkpoints = fixture.dir.logs.checkpoints();
-    assert_eq!(checkpoints.high_watermarks.len(), 1);
+    fixture.dir.logs.write_checkpoints(false).unwrap();
+    let checkpointed = read_topic_ids(fixture.disk.as_ref(), DIRECTORY.as_ref()).unwrap();
+    assert_eq!(checkpointed.len(), 1);
     let remains = |fixture: &Fixture| {
         fixture
             .names(DIRECTORY)

@@ -5,35 +5,36 @@
 //! raises an offset would make every replica delete records. Invariant: a record below such an
 //! offset is deleted only if the leader epochs confirm the offset, or after it has been saved.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
+use crate::StorageError;
 use crate::checked_file::CheckedFile;
 use crate::checkpoint::{LOG_START_CHECKPOINT, split_checksum, write_offsets};
 use crate::checkpoints::first_epoch_start;
 use crate::disk::{Disk, copy_tail};
 use crate::log_dir::{self, truncated::Truncated};
 use crate::segment::names::{FileKind, FileName};
-use crate::{Checkpoints, StorageError};
-use milena_wire::model::{Offset, Timestamp};
+use milena_wire::model::{Offset, Timestamp, TopicPartition};
 
 /// Enough for a line about each of a million partitions.
 const LENGTH_MAX: usize = 280 << 20;
 
-/// Checks the log start offsets in `checkpoints` if their file has no checksum, and gives it one.
+/// Checks the log start offsets in `starts` if their file has no checksum, and gives it one.
 /// Without `was_clean`, the leader epochs can lag behind a DeleteRecords.
-pub fn adopt(
+pub(super) fn adopt(
     disk: &dyn Disk,
     directory: &Path,
-    checkpoints: &mut Checkpoints,
+    starts: &mut BTreeMap<TopicPartition, Offset>,
     was_clean: bool,
     now: Timestamp,
 ) -> Result<(), StorageError> {
     let path = directory.join(LOG_START_CHECKPOINT);
-    if checkpoints.log_starts.is_empty() || !lacks_checksum(disk, &path)? {
+    if starts.is_empty() || !lacks_checksum(disk, &path)? {
         return Ok(());
     }
     let mut unconfirmed = Vec::new();
-    for (name, start) in &mut checkpoints.log_starts {
+    for (name, start) in starts.iter_mut() {
         let log = directory.join(log_dir::current_directory_name(name));
         let Some(first) = first_epoch_start(disk, &log).filter(|first| first < start) else {
             continue;
@@ -58,7 +59,7 @@ pub fn adopt(
     for (log, records) in unconfirmed {
         save(disk, &log, &records, &records.path(directory))?;
     }
-    write_offsets(disk, &path, &checkpoints.log_starts)
+    write_offsets(disk, &path, starts)
 }
 
 /// Whether the file has entries, but neither kind of checksum.
@@ -117,6 +118,7 @@ fn save(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::checkpoint::read_offsets;
     use crate::disk::seeded::SeededDisk;
     use crate::log_dir::truncated;
 
@@ -142,9 +144,9 @@ mod tests {
 
     fn starts(disk: &dyn Disk, was_clean: bool) -> Vec<i64> {
         let directory = Path::new(DIRECTORY);
-        let mut read = Checkpoints::read(disk, directory, |error| panic!("{error}")).unwrap();
+        let mut read = read_offsets(disk, &directory.join(LOG_START_CHECKPOINT)).unwrap();
         adopt(disk, directory, &mut read, was_clean, Timestamp(5)).unwrap();
-        read.log_starts.values().map(|it| it.0).collect()
+        read.values().map(|start| start.0).collect()
     }
 
     #[test]

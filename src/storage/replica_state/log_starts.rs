@@ -8,20 +8,21 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::Path;
 
+use super::checkpoint_topics::CheckpointTopics;
 use crate::checkpoint::{format_with_checksum, parse_by_partition};
 use crate::checkpoints::starts_of_epochs;
 use crate::disk::Disk;
 use crate::own_file::OwnFile;
 use crate::partition_metadata::read_partition_metadata;
-use crate::{Checkpoints, StorageError, checked_file, checkpoint_topics};
+use crate::{Checkpoints, StorageError, checked_file};
 use milena_wire::CollectTree as _;
 use milena_wire::model::{Offset, TopicId, TopicPartition};
 
 /// The entry of one partition.
 #[derive(Debug, Clone, Copy)]
-pub struct LogStart {
-    pub topic_id: TopicId,
-    pub offset: Offset,
+pub(super) struct LogStart {
+    pub(super) topic_id: TopicId,
+    pub(super) offset: Offset,
 }
 
 impl LogStart {
@@ -41,40 +42,45 @@ impl fmt::Display for LogStart {
 }
 
 /// The content of the file, which has the format of a checkpoint.
-pub type LogStarts = BTreeMap<TopicPartition, LogStart>;
+pub(super) type LogStarts = BTreeMap<TopicPartition, LogStart>;
 
 /// Replaces the file durably.
-pub fn write(disk: &dyn Disk, directory: &Path, starts: &LogStarts) -> Result<(), StorageError> {
+pub(super) fn write(
+    disk: &dyn Disk,
+    directory: &Path,
+    starts: &LogStarts,
+) -> Result<(), StorageError> {
     OwnFile::LogStarts.write(disk, directory, format_with_checksum(starts).as_bytes())
 }
 
 /// Whether a log directory has the file.
-pub fn exists(disk: &dyn Disk, directory: &Path) -> Result<bool, StorageError> {
+pub(super) fn exists(disk: &dyn Disk, directory: &Path) -> Result<bool, StorageError> {
     disk.exists(&OwnFile::LogStarts.path(directory))
 }
 
 /// Removes the file durably.
-pub fn remove(disk: &dyn Disk, directory: &Path) -> Result<(), StorageError> {
+pub(super) fn remove(disk: &dyn Disk, directory: &Path) -> Result<(), StorageError> {
     disk.remove_file_if_present(&OwnFile::LogStarts.path(directory))?;
     disk.sync_dir(directory)
 }
 
 /// Raises the offsets in `checkpoints` to those of the file. One flipped bit is corrected. After
 /// other damage, the leader epochs of the partitions stand in, as they do for a damaged checkpoint.
-pub fn apply(
+pub(super) fn apply(
     disk: &dyn Disk,
     directory: &Path,
+    topics: &CheckpointTopics,
     checkpoints: &mut Checkpoints,
 ) -> Result<(), StorageError> {
     let parse = |text: &str| parse_by_partition(text, LogStart::parse);
     let starts = match OwnFile::LogStarts.parse(disk, directory, parse) {
         Ok(None) => return Ok(()),
-        Ok(Some(starts)) => of_current_topics(disk, directory, starts),
+        Ok(Some(starts)) => of_current_topics(disk, directory, topics, starts),
         Err(error @ StorageError::Corrupt { .. }) => {
             let bytes = checked_file::corrected(disk, &OwnFile::LogStarts.path(directory));
             if let Some(starts) = bytes.and_then(|it| parse(str::from_utf8(&it).ok()?).ok()) {
                 log::warn!("{error}; one flipped bit was corrected");
-                of_current_topics(disk, directory, starts)
+                of_current_topics(disk, directory, topics, starts)
             } else {
                 log::warn!("{error}; it is rebuilt from the logs, and no record is lost");
                 starts_of_epochs(disk, directory)?
@@ -95,11 +101,11 @@ pub fn apply(
 fn of_current_topics(
     disk: &dyn Disk,
     directory: &Path,
+    checkpointed: &CheckpointTopics,
     starts: LogStarts,
 ) -> BTreeMap<TopicPartition, Offset> {
-    // The loading of the logs reports the errors of both files.
-    let checkpointed = checkpoint_topics::read(disk, directory).unwrap_or_default();
     let topic_of = |name: &TopicPartition| {
+        // The loading of the log reports an error of this file.
         let stored = read_partition_metadata(disk, &directory.join(name.to_string()));
         stored
             .ok()
@@ -137,13 +143,14 @@ mod tests {
         ] {
             file.write(&disk, directory, text.as_bytes()).unwrap();
         }
+        let topics = crate::replica_state::read_topic_ids(&disk, directory).unwrap();
         let entry = |index, offset| (TopicPartition::new("t", index), Offset(offset));
         for _ in 0..2 {
             let mut checkpoints = Checkpoints {
                 log_starts: [entry(1, 9)].into(),
                 ..Checkpoints::default()
             };
-            apply(&disk, directory, &mut checkpoints).unwrap();
+            apply(&disk, directory, &topics, &mut checkpoints).unwrap();
             assert_eq!(checkpoints.log_starts, [entry(0, 7), entry(1, 9)].into());
             assert!(disk.flip_bit(&OwnFile::LogStarts.path(directory), 8, 3));
         }

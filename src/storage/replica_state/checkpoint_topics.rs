@@ -1,5 +1,5 @@
-//! The `milena-checkpoint-topics` file, which has the topic id of each partition in the high
-//! watermark checkpoint.
+//! The `milena-checkpoint-topics` file, which has the topic id of each partition in the
+//! checkpoints.
 //!
 //! Kafka's checkpoints identify a partition only by name. After a topic was deleted and created
 //! again, this file shows that an entry belongs to the earlier topic. It is written after the
@@ -8,9 +8,9 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use super::StorageError;
-use super::checkpoint::{format_by_partition, parse_by_partition};
-use super::disk::Disk;
+use crate::StorageError;
+use crate::checkpoint::{format_by_partition, parse_by_partition};
+use crate::disk::Disk;
 use crate::own_file::OwnFile;
 use milena_wire::model::{TopicId, TopicPartition};
 
@@ -32,7 +32,7 @@ pub fn read(disk: &dyn Disk, directory: &Path) -> Result<CheckpointTopics, Stora
 ///
 /// # Errors
 /// Fails if the file cannot be written.
-pub fn write(
+pub(super) fn write(
     disk: &dyn Disk,
     directory: &Path,
     topics: &CheckpointTopics,
