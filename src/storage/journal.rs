@@ -87,6 +87,7 @@ impl Journal {
         bytes: u64,
     ) -> Result<Journal, StorageError> {
         debug_assert!(bytes >= BYTES_MIN, "the caller checks the size");
+        // An earlier file has no entries: the recovery has emptied it, or its creation has failed.
         let half_bytes = bytes / 2 / PAGE_BYTES * PAGE_BYTES;
         let file = disk.open(&directory.join(JOURNAL_FILE), OpenMode::Truncate)?;
         let created = fill(&*file, 2 * half_bytes)
@@ -152,6 +153,7 @@ impl Journal {
     fn switch_half(&mut self, size: u64) -> bool {
         let is_possible = self.previous.is_empty() && size <= self.half_bytes;
         if is_possible {
+            // Each record of the other half is in a segment that has been flushed since.
             self.previous = std::mem::take(&mut self.current);
             self.start = self.half_bytes - self.start;
             self.used = 0;

@@ -5,6 +5,8 @@
 //! implementations can lose unflushed data, tear writes and inject errors.
 
 #![warn(missing_docs)]
+// The tests delete records without a permit.
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 mod checked_file;
 pub mod checkpoint;

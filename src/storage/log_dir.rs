@@ -309,6 +309,24 @@ pub fn rename_partition(
     Ok(new_name)
 }
 
+/// Removes a partition directory that was renamed for deletion or as a stray, or an unfinished copy.
+///
+/// # Panics
+/// If the directory has the name under which a log is opened. A deletion always renames it first.
+#[doc(hidden)]
+pub fn remove_renamed(disk: &dyn Disk, path: &Path) -> Result<(), StorageError> {
+    let name = path.file_name().and_then(|name| name.to_str());
+    let role = name
+        .and_then(PartitionDirectory::parse)
+        .map(|parsed| parsed.role);
+    assert!(
+        role.is_some_and(|role| role != DirectoryRole::Current),
+        "{} is not a renamed partition directory",
+        path.display()
+    );
+    disk.remove_dir_all(path)
+}
+
 /// Renames a partition directory for deletion, and returns the path that the caller must remove.
 ///
 /// If there is no space for the longer name, the directory is removed at once. Its segments go

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 
 use milena_wire::model::{Offset, TopicId, TopicPartition};
 
-pub use checkpoint_topics::read as read_topic_ids;
+pub use checkpoint_topics::{CheckpointTopics, read as read_topic_ids};
 pub use store::{ReplicaState, ReplicaStore};
 
 /// The durable offsets of one replica. Zero stands for an offset that was never stored.

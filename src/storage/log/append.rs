@@ -310,6 +310,12 @@ impl Log {
     /// Truncates the file to `size`. If the write left any bytes, this blocks until that is durable:
     /// a power loss could otherwise restore the rejected batches in place of later ones.
     fn remove_partial_write(&mut self, log: &dyn DiskFile, size: u64) -> Result<(), StorageError> {
+        // Only the bytes of the rejected write lie beyond the batches that were published.
+        let published = self.active.as_ref().map(|active| active.size);
+        assert!(
+            published.is_none_or(|published| published <= size),
+            "{published:?} bytes of batches would be cut to {size}"
+        );
         let length = log.length()?;
         if length <= size {
             return log.truncate(size);

@@ -88,6 +88,7 @@ impl Log {
         let end = self.log_end_offset;
         let is_inside = first.base_offset < end && end <= first.last_offset();
         if is_inside && self.active.is_some() && self.log_start_offset() == end {
+            // The log starts at its end, so its segments have only deleted records.
             return self.truncate_fully(end);
         }
         Ok(Vec::new())

@@ -186,7 +186,7 @@ impl Log {
         self.shared.view().epochs = epochs;
         self.latest_epoch = original.latest_epoch;
         self.epochs_changed = true;
-        self.advance_log_start_offset(start);
+        self.advance_start(start);
         self.producers = original.producers.clone();
         self.config = Arc::clone(&original.config);
         // These files are required, unlike in `close`. On a full disk the move must fail.

@@ -38,6 +38,8 @@ impl Log {
         if was_replayed && !has_same_headers(&*file, damage.position, batches) {
             return Ok(false);
         }
+        // The range is unreadable, and the batches are valid and fill it exactly, so no intact byte
+        // changes.
         file.write_at(&[IoSlice::new(batches)], damage.position)?;
         file.sync_data()?;
         Ok(true)

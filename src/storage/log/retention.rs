@@ -270,6 +270,11 @@ impl Log {
     /// [`Self::delete_retained`] deletes the segments below it. The caller must keep `offset` at or
     /// below the high watermark and checkpoint it.
     pub fn advance_log_start_offset(&mut self, offset: Offset) -> bool {
+        self.advance_start(offset)
+    }
+
+    /// The same, for deletions that were permitted before they reached this crate.
+    pub(super) fn advance_start(&mut self, offset: Offset) -> bool {
         {
             let mut view = self.shared.view();
             if offset <= view.log_start_offset || offset > view.log_end_offset {

@@ -196,6 +196,7 @@ impl Log {
         self.shared.view().tail.pending_times.extend(entry);
         self.write_pending_indexes()?;
         if trim {
+            // The file ends at `size`, so this frees only blocks that hold no batch.
             let log = self.shared.handle(base_offset, FileKind::Log)?;
             let trimmed = log.truncate(size);
             self.note_failure(trimmed)?;

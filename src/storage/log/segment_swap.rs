@@ -105,6 +105,14 @@ impl Log {
             return Ok(Vec::new());
         }
         self.leave_journal()?;
+        // The new segment has every record that is retained. Recovery accepts its gaps only below the
+        // recovery point.
+        let last = replacement.old.last().map(|segment| segment.base_offset);
+        assert!(
+            last.is_some_and(|last| last < self.recovery_point),
+            "segment {last:?} would be replaced above the recovery point {}",
+            self.recovery_point
+        );
         let begun = self.begin_swap(&mut replacement);
         self.note_failure(begun)?;
         replacement.in_place = true;

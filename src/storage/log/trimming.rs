@@ -102,7 +102,11 @@ impl Log {
             }
             start = end;
         }
-        self.advance_log_start_offset(start);
+        assert!(
+            start <= high_watermark.max(self.log_start_offset()),
+            "retention would move the start to {start}, beyond the high watermark {high_watermark}"
+        );
+        self.advance_start(start);
         Ok(())
     }
 
@@ -163,6 +167,7 @@ impl Log {
             && retained <= free_bytes.min(COPIED_BYTES_MAX)
             && !self.directory_dirty
         {
+            // The copy omits only batches below the log start offset, which are deleted already.
             return match self.copy_retained(&search, first) {
                 Ok(replacement) => {
                     let mut deleted = self.replace_segments(replacement)?;

@@ -192,6 +192,12 @@ impl Log {
     }
 
     fn cut(&mut self, offset: Offset, now: Timestamp) -> Result<Vec<DeletedFiles>, StorageError> {
+        // The caller has decided that these records go. A replay of the journal would write them back
+        // over the next ones.
+        assert!(
+            self.journal.is_none(),
+            "the log must leave the journal first"
+        );
         let (last, gone) = {
             let mut view = self.shared.view();
             let kept = view.segments.partition_point(|s| s.base_offset <= offset);
@@ -352,6 +358,10 @@ pub(super) fn cut_durably(
     position: u64,
     length: u64,
 ) -> Result<(), StorageError> {
+    assert!(
+        position <= length,
+        "{position} is beyond the file's {length} bytes"
+    );
     if position < length {
         log.truncate(position + recovery::TRUNCATION_MARK_BYTES)?;
         log.sync_data()?;

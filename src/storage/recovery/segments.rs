@@ -470,7 +470,8 @@ impl Loader<'_> {
         Ok(first.zip(batch))
     }
 
-    /// Truncates the log file from `length` to `size` bytes.
+    /// Truncates the log file from `length` to `size` bytes. The bytes follow the last valid batch. The
+    /// loader then compares the end with the checkpoints, and keeps a log that is too short offline.
     fn cut(
         &mut self,
         log: &dyn DiskFile,
@@ -479,6 +480,7 @@ impl Loader<'_> {
         size: u64,
         why: &str,
     ) -> Result<(), StorageError> {
+        assert!(size <= length, "{size} is beyond the file's {length} bytes");
         let bytes = length - size;
         log::warn!(
             "{}: truncating {bytes} bytes at position {size} of segment {base_offset}: {why}",
