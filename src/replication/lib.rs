@@ -6,6 +6,7 @@
 
 pub mod catch_up;
 pub mod data_loss;
+pub mod deletion;
 pub mod fetcher;
 pub mod first_sequences;
 mod follower;
@@ -13,13 +14,14 @@ mod leader;
 pub mod log_location;
 mod messages;
 pub mod mirror;
+pub mod missing_segments;
 pub mod partition;
 mod purgatory;
 pub mod tiering;
 mod transactions;
 pub mod txn_verification;
 
-pub use follower::{Truncation, truncation_offset};
+pub use follower::{Truncation, may_truncate, truncation_offset};
 pub use leader::diverging_epoch;
 pub use messages::{
     Acks, AppendRefusal, Assignment, Effect, FetchRefusal, FollowerFetch, IsrChange, Leadership,

@@ -13,6 +13,7 @@ use super::messages::{
     Acks, AppendRefusal, Assignment, Effect, FetchRefusal, FollowerFetch, IsrChange, Leadership,
     PartitionConfig, Reader, Role, WaitingWrite, WriteOutcome,
 };
+use super::missing_segments::MissingSegments;
 use super::purgatory::{Need, Purgatory, Ticket};
 use super::transactions::Transactions;
 use milena_wire::model::{BrokerId, LeaderEpoch, Moment, Offset};
@@ -42,6 +43,7 @@ pub struct Partition {
     /// The partition epoch in which this replica requested to leave the ISR.
     leave_requested_in: Option<i32>,
     purgatory: Purgatory,
+    missing_segments: MissingSegments,
 }
 
 impl Partition {
@@ -74,6 +76,7 @@ impl Partition {
             is_stopping: false,
             leave_requested_in: None,
             purgatory: Purgatory::default(),
+            missing_segments: MissingSegments::default(),
         };
         partition.advance(&mut Vec::new());
         partition
@@ -87,6 +90,16 @@ impl Partition {
     /// Whether the ISR is smaller than the effective `min.insync.replicas`.
     pub fn is_below_min_isr(&self) -> bool {
         self.assignment.isr.len() < self.effective_min_isr()
+    }
+
+    /// The part that knows whether the log may have lost segments.
+    pub fn missing_segments(&self) -> &MissingSegments {
+        &self.missing_segments
+    }
+
+    /// Returns that part, to pass it an event.
+    pub fn missing_segments_mut(&mut self) -> &mut MissingSegments {
+        &mut self.missing_segments
     }
 
     /// The current role and leader epoch.
@@ -273,6 +286,10 @@ impl Partition {
 
     /// Records that the log is flushed up to `end`, exclusive.
     pub fn handle_flushed(&mut self, end: Offset, effects: &mut Vec<Effect>) {
+        debug_assert!(
+            end <= self.log_end,
+            "offset {end} is flushed before its append"
+        );
         self.unflushed = match self.unflushed {
             Some((from, owed)) if end < owed => Some((from.max(end), owed)),
             _ => None,
@@ -686,6 +703,11 @@ impl Partition {
         let log_start = self
             .leader_offsets
             .log_start_to_move_to(self.high_watermark);
+        assert!(
+            log_start.is_none_or(|start| start <= self.high_watermark),
+            "uncommitted records would be deleted, up to {log_start:?}"
+        );
+        debug_assert!(self.last_stable_offset() <= self.high_watermark);
         effects.extend(log_start.map(Effect::MoveLogStart));
         if self.purgatory.is_empty() {
             return;
