@@ -3,7 +3,10 @@
 //! `cargo bench --bench recover [-- logs|segments [COUNT]]` prints a table and enforces no limits.
 //! All data is in the page cache, as after SIGKILL.
 
-#![expect(clippy::disallowed_methods, reason = "benchmarks read the clock")]
+#![expect(
+    clippy::disallowed_methods,
+    reason = "benchmarks read the clock, and delete without a permit"
+)]
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

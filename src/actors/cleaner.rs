@@ -23,6 +23,8 @@ use actix::prelude::*;
 use tokio::sync::oneshot;
 
 use crate::control_plane::MetadataChanged;
+use crate::deletion_hold::{Cause, Permit, Wait};
+use crate::log::compaction::BeginCleaning;
 use crate::log_dir::assignment::LogDirs;
 use crate::runtime::clock::Clock;
 use crate::runtime::disk_threads::ThreadSource;
@@ -192,9 +194,7 @@ impl CleanerActor {
         self.publish_uncleanable();
         let now = self.parts.clock.now();
         let moving = self.parts.dirs.moving();
-        logs.retain(|log| !is_held(log, self.parts.clock));
-        // Merging its segments would hide a lost one.
-        logs.retain(|it| !it.log.gauges.gaps().is_pending());
+        logs.retain(|log| permit(log, self.parts.clock).is_ok());
         logs.retain(|log| !moving.contains(&log.name) && self.schedule.may_scan(&log.name, now));
         logs
     }
@@ -251,17 +251,21 @@ impl CleanerActor {
         cleanable: milena_storage::Cleanable,
         ctx: &mut Context<Self>,
     ) {
-        let Some(pool) = self
-            .pool()
-            .filter(|_| !is_held(&candidate, self.parts.clock))
-        else {
+        let permit = permit(&candidate, self.parts.clock);
+        let (Some(pool), Ok(permit)) = (self.pool(), permit) else {
             self.schedule.interrupted(&candidate.name);
             return;
         };
         let name = candidate.name.clone();
         let bytes = cleanable.cleanable_bytes;
         let seed = (self.parts.random)();
-        let cleaning = jobs::clean(pool, candidate, cleanable, seed, self.parts.clock);
+        let cleaning = jobs::clean(
+            pool,
+            candidate,
+            BeginCleaning(cleanable, permit),
+            seed,
+            self.parts.clock,
+        );
         ctx.spawn(cleaning.into_actor(self).map(move |outcome, actor, ctx| {
             actor.cleaned(&name, bytes, outcome);
             if !actor.ended(ctx) {
@@ -426,12 +430,12 @@ impl CleanerActor {
     }
 }
 
-/// Whether the hold on deletion applies to a log. Internal topics are exempt, because they grow
-/// quickly, and their policy cannot be outdated. Tombstones and markers expire by age in every
-/// topic.
-fn is_held(log: &Candidate, clock: Clock) -> bool {
-    let hold = log.dir.device.hold();
-    hold.confirmed_time(clock).is_none() || hold.is_held() && !is_internal(&log.name.topic)
+fn permit(candidate: &Candidate, clock: Clock) -> Result<Permit, Wait> {
+    let cause = Cause::Compaction {
+        is_internal: is_internal(&candidate.name.topic),
+        has_unchecked_gaps: candidate.log.gauges.gaps().is_pending(),
+    };
+    candidate.dir.device.hold().permit(cause, clock)
 }
 
 /// The minimum backoff, which keeps a backoff of zero from scanning in a busy loop.
@@ -471,13 +475,13 @@ impl Handler<MetadataChanged> for CleanerActor {
         {
             return;
         }
-        if self
-            .parts
-            .dirs
-            .all()
-            .iter()
-            .any(|dir| dir.device.hold().is_held())
-        {
+        let cause = Cause::Compaction {
+            is_internal: false,
+            has_unchecked_gaps: false,
+        };
+        let mut holds = self.parts.dirs.all().iter().map(|dir| dir.device.hold());
+        // A new hold interrupts the running compactions.
+        if holds.any(|hold| hold.permit(cause, self.parts.clock) == Err(Wait::Hold)) {
             self.retire_pool();
         }
         let settings = (self.parts.source)(&changed.image);

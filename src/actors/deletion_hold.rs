@@ -1,4 +1,5 @@
-//! Publishes the hold on deletion to the components of a node that delete by themselves.
+//! Knows a node's hold on deletion and whether its clock is right, and issues the permits that
+//! [`milena_replication::deletion`] grants under those facts.
 //!
 //! Invariants: deletion is held until the node has its first metadata image. A hold with which the
 //! node was started applies from then on, although the metadata receives it later. Deletion by age
@@ -16,6 +17,7 @@ use milena_settings::key;
 use milena_wire::model::Timestamp;
 
 pub use crate::runtime::majority_time::CLOCK_TOLERANCE_MS;
+pub use milena_replication::deletion::{Cause, NodeFacts, Permit, Wait, decide, starts_after_hold};
 
 /// The evidence that a node's wall clock is right.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -71,11 +73,23 @@ impl DeletionHold {
         &self.1
     }
 
-    pub fn is_held(&self) -> bool {
-        self.0.borrow().is_held()
+    /// Returns a permit for a deletion, or what it must wait for. Ask again directly before a slow
+    /// deletion takes effect.
+    pub fn permit(&self, cause: Cause, clock: Clock) -> Result<Permit, Wait> {
+        decide(cause, self.facts(clock))
     }
 
-    /// Returns the wall-clock time if the node may delete by it.
+    /// Returns the current facts, for several decisions at one moment.
+    pub fn facts(&self, clock: Clock) -> NodeFacts {
+        let confirmed = self.confirmed_time(clock);
+        NodeFacts {
+            is_held: self.0.borrow().is_held(),
+            is_clock_confirmed: confirmed.is_some(),
+            wall: confirmed.unwrap_or_else(|| clock.wall()),
+        }
+    }
+
+    /// Returns the wall-clock time if it is known to be right. A deletion takes it from its permit.
     pub fn confirmed_time(&self, clock: Clock) -> Option<Timestamp> {
         let wall = clock.wall();
         let is_right = match self.0.borrow().clock {
@@ -118,6 +132,13 @@ impl DeletionHold {
         let _ = states
             .wait_for(|it| !it.awaits_image && it.is_held() == is_held)
             .await;
+    }
+
+    /// Returns a future that ends when the hold differs from what it is at this call.
+    pub(crate) fn change(&self) -> impl Future<Output = ()> + use<> {
+        let hold = self.clone();
+        let was_held = self.0.borrow().is_held();
+        async move { hold.wait_for(!was_held).await }
     }
 
     /// Starts the actor that applies each image. It must be notified before the partitions.

@@ -26,7 +26,6 @@ pub mod retention;
 pub mod tiering;
 mod truncation;
 mod truncation_checkpoint;
-pub(crate) mod unchecked_gaps;
 mod write_back;
 
 use std::collections::VecDeque;
@@ -50,6 +49,7 @@ use self::requests::{Append, AppendInfo, DescribedProducer, ListProducers, Write
 use self::tiering::LocalRetention;
 use self::truncation_checkpoint::ends_with_truncation;
 use self::write_back::DirtyShare;
+use crate::deletion_hold::Permit;
 use crate::runtime::clock::Clock;
 use crate::runtime::disk_threads::JobFailure;
 use crate::runtime::panic_watch::PanicWatch;
@@ -58,7 +58,7 @@ use milena_storage::log_dir::PartitionDirectory;
 use milena_storage::{AppendError, Log, LogConfig, RUN_BATCHES_MAX, RUN_BYTES_MAX, StorageError};
 use milena_telemetry::record_metrics::AppendedRecords;
 use milena_telemetry::topic_metrics::TopicCount;
-use milena_wire::model::{LeaderEpoch, Timestamp, TopicPartition, is_internal};
+use milena_wire::model::{LeaderEpoch, Offset, Timestamp, TopicPartition, is_internal};
 use milena_wire::record::{BatchHeader, TimestampType};
 
 /// The current holder of the log.
@@ -260,6 +260,10 @@ impl LogActor {
     }
 
     fn take_back(&mut self, log: Box<Log>, done: Vec<Done>, ctx: &mut Context<Self>) {
+        debug_assert!(
+            !matches!(self.ownership, Ownership::Here(_)) && self.paused.is_none(),
+            "only one job has the log"
+        );
         if ends_with_truncation(&done) {
             self.paused = Some(log);
             return self.report_results(done, ctx);
@@ -642,20 +646,29 @@ impl LogActor {
     }
 }
 
+/// As in Kafka, an offset below the current log start changes nothing.
+#[expect(clippy::disallowed_methods, reason = "the caller has a permit")]
+fn advance_start(log: &mut Log, before: Offset, permit: Permit) {
+    if log.advance_log_start_offset(before) {
+        let path = log.directory().display();
+        log::debug!("{path} starts at offset {before}: {:?}", permit.cause());
+    }
+}
+
 impl Handler<MoveLogStart> for LogActor {
     type Result = ();
 
     fn handle(&mut self, request: MoveLogStart, ctx: &mut Context<Self>) {
         let MoveLogStart {
             before,
+            permit,
             flush_first,
             caller,
         } = request;
         let (reply, moved) = oneshot::channel();
         let advance = move |log: &mut Log| {
             if !flush_first || flush::flush_now(log) {
-                // As in Kafka, an offset below the current log start changes nothing.
-                log.advance_log_start_offset(before);
+                advance_start(log, before, permit);
             }
             let start = log.log_start_offset();
             let _ = reply.send((start, log.end_of_oldest(1).is_some_and(|end| end <= start)));

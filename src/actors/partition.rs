@@ -22,7 +22,7 @@ mod machine;
 mod markers;
 pub mod messages;
 pub mod mirror;
-mod missing_segments;
+pub(crate) mod missing_segments;
 mod notifications;
 mod offline;
 pub mod opener;
@@ -55,11 +55,13 @@ use self::messages::{
     HighWatermarkMoved, ListProducers, Listen, PartitionKey, View, WriteError, WriteMarker,
 };
 use self::mirror::Mirrored;
+use self::missing_segments::GapGuard;
 use self::published_bounds::Publisher;
 use self::replica_watch::ReplicaWatches;
 use self::throttles::Throttles;
 use self::tiered::{TierAssignment, Tiered};
 use self::txn_verification::{Verification, Verify};
+use crate::deletion_hold::{Cause, Permit, Wait};
 use crate::log::LogActor;
 use crate::log::gauges::PartitionGauges;
 use crate::log::messages::{AppendToLog, Appended, ChangeRole, FromLog, PendingDelete};
@@ -134,6 +136,8 @@ pub struct PartitionActor {
     tiered: Option<Box<Tiered>>,
     /// `Some` in a mirror partition until it is promoted.
     mirror: Option<Box<Mirrored>>,
+    /// `Some` while the log may have lost segments.
+    gap_guard: Option<GapGuard>,
     awaited_skip: Option<Box<AwaitedSkip>>,
     /// The partition epoch in which a higher leader epoch was last requested.
     skip_requested_in: Option<i32>,
@@ -200,13 +204,19 @@ impl PartitionActor {
             tiering: parts.tiering,
             tiered: None,
             mirror: None,
+            gap_guard: None,
             awaited_skip: None,
             skip_requested_in: None,
             timer: DeadlineTimer::default(),
             _watch: parts.watch,
         };
         actor.publish_offsets();
+        (actor.gauges).set_gaps(actor.partition.missing_segments().status());
         actor
+    }
+
+    fn permit(&self, cause: Cause) -> Result<Permit, Wait> {
+        self.tiering.hold().permit(cause, self.clock)
     }
 
     /// Publishes the high watermark and the last stable offset.
@@ -235,6 +245,14 @@ impl PartitionActor {
         if !is_futile {
             self.partition.handle_no_space(&mut self.effects);
             self.apply_effects(ctx);
+        }
+    }
+
+    /// Lets another ISR member take over; the next start finds this replica again. Without one, it
+    /// stays the leader.
+    fn hand_over_broken(&self) {
+        if self.partition.has_others_in_sync() {
+            self.dirs.report(vec![(self.key, LOST_DIRECTORY)]);
         }
     }
 
@@ -337,7 +355,8 @@ impl Handler<Timeout> for PartitionActor {
 impl Actor for PartitionActor {
     type Context = Context<Self>;
 
-    fn started(&mut self, _: &mut Context<Self>) {
+    fn started(&mut self, ctx: &mut Context<Self>) {
+        self.guard_gaps(ctx);
         self.log.do_send(ChangeRole(self.partition.leadership()));
     }
 
@@ -345,6 +364,19 @@ impl Actor for PartitionActor {
         // Delayed fetches read again and find that the partition is gone.
         self.publisher = None;
         self.wake_all();
+    }
+}
+
+impl Drop for PartitionActor {
+    /// Takes the replica offline after a failed assertion.
+    fn drop(&mut self) {
+        if std::thread::panicking()
+            && let Some(dir) = self.dirs.directory_of(&self.name)
+        {
+            self.gauges
+                .set_failed(&dir.device.metrics().partitions_offline);
+            self.hand_over_broken();
+        }
     }
 }
 
@@ -416,7 +448,7 @@ impl Handler<FromLog> for PartitionActor {
                 start,
                 caller: PendingDelete { deadline, slot },
             } => {
-                self.gauges.gaps().confirm_start(before);
+                self.update_gaps(|gaps| gaps.handle_deletion(before));
                 let ticket = self.next_ticket();
                 let start = self.log_start_for(start);
                 self.callers
@@ -445,12 +477,7 @@ impl Handler<FromLog> for PartitionActor {
             }
             FromLog::NoSpace => self.leave_isr(ctx),
             FromLog::Failed => self.fail_pending_requests(),
-            // Let another ISR member take over; the next start finds this replica again. Without
-            // one, it stays readable.
-            FromLog::Broken if self.partition.has_others_in_sync() => {
-                self.dirs.report(vec![(self.key, LOST_DIRECTORY)]);
-            }
-            FromLog::Broken => {}
+            FromLog::Broken => self.hand_over_broken(),
         }
     }
 }
@@ -565,7 +592,7 @@ impl Handler<GetView> for PartitionActor {
             has_stale_high_watermark: self.partition.has_stale_high_watermark(),
             leader_epoch: self.partition.leader_epoch(),
             threads: self.threads.clone(),
-            gap_guard: self.gap_guard(),
+            gap_guard: self.gap_guard.clone(),
             is_copy: self.is_copy(),
         }));
     }
@@ -602,7 +629,9 @@ impl Handler<DeleteRecords> for PartitionActor {
             Some(refusal) => delete.slot.reply(Err(refusal)),
             None => {
                 let DeleteRecords { deadline, slot, .. } = delete;
-                self.delete_records(before, PendingDelete { deadline, slot }, ctx);
+                if let Ok(permit) = self.permit(Cause::Request) {
+                    self.delete_records(before, permit, PendingDelete { deadline, slot }, ctx);
+                }
             }
         }
     }

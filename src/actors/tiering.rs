@@ -26,7 +26,7 @@ pub(crate) use self::leader::Leader;
 pub use self::surveys::Surveys;
 pub use self::topic_deletion::delete_topics;
 use crate::control_plane::ControllerRequest;
-use crate::deletion_hold::DeletionHold;
+use crate::deletion_hold::{Cause, DeletionHold, Permit, Wait};
 use crate::runtime::byte_throttle::{ByteThrottle, RateSource};
 use crate::runtime::clock::Clock;
 use crate::runtime::disk_threads::JobFailure;
@@ -117,6 +117,10 @@ impl From<JobFailure> for TieringError {
 impl Tiering {
     pub(crate) fn hold(&self) -> &DeletionHold {
         &self.hold
+    }
+
+    fn permit(&self, cause: Cause) -> Result<Permit, Wait> {
+        self.hold.permit(cause, self.clock)
     }
 
     pub fn new(parts: TieringParts) -> Tiering {

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 
 use super::session::{self, Done, Failure, Session, SessionArguments};
 use milena_client::{AlterConfigOp, ConfigResource, ConfigResourceType};
-use milena_metadata::deletion_hold::HOLD;
+use milena_metadata::deletion_hold::{Finding, HOLD};
 use milena_wire::model::health::{ClusterHealth, Kind, Problem, Severity};
 
 /// How long the brokers may take to report the effect of a recent change.
@@ -66,7 +66,9 @@ pub(super) fn run(arguments: &HoldArguments) -> ExitCode {
 
 async fn set(session: &Session) -> Done {
     store(session, true).await?;
-    let is_reviewed = |health: &ClusterHealth| is_held(health) && !has_subject(health, "unchecked");
+    let is_reviewed = |health: &ClusterHealth| {
+        is_held(health) && !has_subject(health, Finding::Unchecked.subject())
+    };
     let health = settled_health(session, &is_reviewed).await.map_err(|_| {
         Failure::undecided(
             "the hold is stored, but no broker has confirmed it; run `milena cluster hold`"
@@ -85,9 +87,8 @@ async fn set(session: &Session) -> Done {
 
 async fn lift(session: &Session, arguments: &HoldArguments) -> Done {
     session.name_cluster();
-    let is_accepted = |it: &Problem| {
-        arguments.accept_retention
-            && ["retention", "compaction", "mirror", "source"].contains(&it.subject.as_str())
+    let is_accepted = |problem: &Problem| {
+        arguments.accept_retention && reports_any(problem, &Finding::OF_TOPIC_SETTINGS)
     };
     let may_lift = |health: &ClusterHealth| {
         health
@@ -204,8 +205,13 @@ fn is_blocking(problem: &Problem) -> bool {
 /// deleted records that no fetch has reported yet.
 fn is_pending(problem: &Problem) -> bool {
     is_blocking(problem)
-        && (problem.severity != Severity::Notice
-            || ["compaction", "source"].contains(&problem.subject.as_str()))
+        && (problem.severity != Severity::Notice || reports_any(problem, &Finding::NOTICES))
+}
+
+fn reports_any(problem: &Problem, findings: &[Finding]) -> bool {
+    findings
+        .iter()
+        .any(|finding| finding.is_reported_by(problem))
 }
 
 fn has_subject(health: &ClusterHealth, subject: &str) -> bool {

@@ -7,6 +7,7 @@ use crate::controller::{ConfigOperation, Operation, Request};
 use crate::schema_ids::{self, ID_SKIP};
 use crate::{ConfigResource, Image, MetadataRecord, ResourceKind};
 use milena_wire::model::Timestamp;
+use milena_wire::model::health::{Kind, Problem};
 
 /// The broker key of the hold.
 pub const HOLD: &str = "milena.deletion.hold";
@@ -45,4 +46,52 @@ pub fn is_change(resource: &ConfigResource, operations: &[ConfigOperation]) -> b
         && operations
             .iter()
             .all(|it| [HOLD, ID_SKIP].contains(&&*it.key))
+}
+
+/// A reason to keep the hold. Brokers report each as a `decision-needed` problem with its own subject.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Finding {
+    Unchecked,
+    /// It has its own subject, because the table shows only one message for each.
+    UnlistedStore,
+    Retention,
+    Compaction,
+    SourceDeletion,
+    /// The source may have deleted records since the last fetch, as while the topic is paused.
+    Mirrored,
+    StrayRecords,
+    UnknownObjects,
+}
+
+impl Finding {
+    /// The findings that list every topic of a kind, whether or not it would lose records. They are
+    /// only notices, because nothing can settle them.
+    pub const NOTICES: [Finding; 2] = [Finding::Compaction, Finding::Mirrored];
+
+    /// The deletions that follow from the settings of a topic.
+    pub const OF_TOPIC_SETTINGS: [Finding; 4] = [
+        Finding::Retention,
+        Finding::Compaction,
+        Finding::SourceDeletion,
+        Finding::Mirrored,
+    ];
+
+    /// Returns the subject of the problem. Earlier releases send and expect the same words.
+    pub fn subject(self) -> &'static str {
+        match self {
+            Finding::Unchecked => "unchecked",
+            Finding::UnlistedStore => "listing",
+            Finding::Retention => "retention",
+            Finding::Compaction => "compaction",
+            Finding::SourceDeletion => "mirror",
+            Finding::Mirrored => "source",
+            Finding::StrayRecords => "strays",
+            Finding::UnknownObjects => "objects",
+        }
+    }
+
+    /// Whether a problem reports this finding.
+    pub fn is_reported_by(self, problem: &Problem) -> bool {
+        problem.is(Kind::DecisionNeeded) && problem.subject == self.subject()
+    }
 }

@@ -6,7 +6,7 @@
 //! changed to make it compile. `embedded.rs`, the released example, is a test target of its own.
 
 // Old names go on working, and say that they are old.
-#![allow(deprecated, clippy::unwrap_used)]
+#![allow(deprecated, clippy::disallowed_methods, clippy::unwrap_used)]
 
 mod configuring;
 mod disk;

@@ -126,14 +126,14 @@ enum Step {
 pub(super) async fn clean(
     pool: Arc<CleanerPool>,
     candidate: Candidate,
-    cleanable: Cleanable,
+    begin: BeginCleaning,
     seed: [u8; 16],
     clock: Clock,
 ) -> Outcome {
     let actor = candidate.log.actor.clone();
     let dir = Arc::clone(&candidate.dir);
-    let from = cleanable.first_dirty_offset;
-    let begun = actor.send(BeginCleaning(cleanable)).await;
+    let from = begin.0.first_dirty_offset;
+    let begun = actor.send(begin).await;
     let mut cleaning = match begun {
         Ok(Ok(Some(cleaning))) => cleaning,
         Ok(Ok(None)) => return Outcome::Nothing,

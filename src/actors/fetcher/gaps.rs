@@ -1,8 +1,7 @@
 //! Finds the records that a replica has lost with a whole segment, or with the end of one.
 //!
-//! Such a loss looks like a gap that compaction or retention has left. Invariants: it counts as
-//! damage only if another in-sync replica has a record in the gap. It is accepted only if another
-//! one serves reads without those records, or if no replica can have them.
+//! It only collects what the other replicas have in each gap. The partition decides, by
+//! [`milena_replication::missing_segments`].
 
 use std::ops::Range;
 
@@ -12,8 +11,10 @@ use super::requests;
 use crate::log_dir::LogDir;
 use crate::log_dir::open_logs::OpenLog;
 use crate::partition::messages::PartitionKey;
-use milena_metadata::PartitionImage;
+use crate::partition::missing_segments::GapsCompared;
+use milena_metadata::{Image, PartitionImage};
 use milena_net::connector::Connector;
+use milena_replication::missing_segments::{Comparison, Evidence, Verdict};
 use milena_storage::{LogReader, StorageError};
 use milena_wire::model::{BrokerId, ErrorCode, Offset, TopicPartition};
 use milena_wire::record::batches;
@@ -21,120 +22,104 @@ use milena_wire::record::batches;
 /// The size of a read from a gap, which may begin with batches that compaction has emptied.
 const READ_BYTES: u64 = 64 << 10;
 
-/// The result of comparing a log with its other replicas.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Comparison {
-    Complete,
-    /// Another replica has records that this one lacks.
-    Lost,
-    /// This replica leads, and only that broker, which is not in sync, may have the records.
-    Awaits(BrokerId),
-    Unknown,
-}
-
-/// What replicas have in a gap, ordered by the weight of that evidence.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Content {
-    /// They are damaged there, or withhold the same gap.
-    Withheld,
-    Nothing,
-    Records,
-}
-
-/// Compares the gaps of a log with the other members of the ISR.
-pub(super) async fn compare(
+/// Compares the gaps of a log with the other members of the ISR, and returns the partition's verdict.
+pub(super) async fn check(
     dir: &LogDir,
     parts: &RepairerParts,
     name: &TopicPartition,
     log: &OpenLog,
-) -> Comparison {
-    let Some((key, partition)) = parts.partition(name).filter(|it| it.1.replicas.len() > 1) else {
-        return Comparison::Complete;
+) -> Verdict {
+    let Ok(comparison) = compare(dir, parts, name, log).await else {
+        return Verdict::Unknown;
     };
-    let Ok(mut gaps) = gaps_between_segments(dir, &log.reader).await else {
-        return Comparison::Unknown;
+    let was_pending = log.gauges.gaps().is_pending();
+    let gaps = Vec::from_iter(comparison.gaps.iter().map(|(gap, _)| gap.clone()));
+    let request = |slot| GapsCompared {
+        comparison,
+        log: log.actor.clone(),
+        slot,
     };
+    let verdict = parts.router.call((log.topic_id, name.partition), request);
+    let verdict = verdict.await.unwrap_or(Verdict::Unknown);
+    if let Verdict::GivenUp(gap) = &verdict {
+        log::warn!(
+            "{name}: no replica has the offsets {} to {}, so reads skip them; unless retention or compaction has removed those records, they are lost",
+            gap.start,
+            gap.end + -1
+        );
+    }
+    if matches!(verdict, Verdict::Complete | Verdict::GivenUp(_)) && was_pending && !gaps.is_empty()
+    {
+        let reader = log.reader.clone();
+        let mark = move || gaps.iter().try_for_each(|gap| reader.accept_gap(gap));
+        // A gap without its mark is only compared again after the next crash.
+        let _ = dir.device.run(mark).await;
+    }
+    verdict
+}
+
+async fn compare(
+    dir: &LogDir,
+    parts: &RepairerParts,
+    name: &TopicPartition,
+    log: &OpenLog,
+) -> Result<Comparison, StorageError> {
+    let replicated = parts
+        .partition(name)
+        .filter(|found| found.1.replicas.len() > 1);
+    let Some((key, partition)) = replicated else {
+        return Ok(Comparison::default());
+    };
+    let mut gaps = gaps_between_segments(dir, &log.reader).await?;
     let lost_start = log.confirmed_start()..log.reader.log_start_offset();
     if !lost_start.is_empty() && partition.remote().is_none() {
         gaps.insert(0, lost_start);
     }
     let members = partition.isr.iter().filter(|_| !gaps.is_empty());
     let sources = Vec::from_iter(members.filter_map(|id| parts.connect(*id)));
-    let mut undecided = None;
-    for gap in &gaps {
-        let mut most = Content::Withheld;
+    let mut compared = Vec::new();
+    for gap in gaps {
+        let mut evidence = Evidence::None;
         for source in &sources {
-            match content(source, parts, (key, name), gap.clone()).await {
-                Ok(Content::Records) => return Comparison::Lost,
-                Ok(content) => most = most.max(content),
-                Err(_) => return Comparison::Unknown,
+            if evidence < Evidence::Unknown {
+                let content = content(source, parts, (key, name), gap.clone()).await;
+                evidence = evidence.max(content.unwrap_or(Evidence::Unknown));
             }
         }
-        if undecided.is_none() && most == Content::Withheld {
-            let (reader, asked) = (log.reader.clone(), gap.clone());
-            let is_accepted = dir
-                .device
-                .run(move || Ok::<_, StorageError>(reader.is_accepted_gap(&asked)));
-            undecided = (!is_accepted.await.unwrap_or(false)).then(|| gap.clone());
+        if evidence == Evidence::None && is_accepted(dir, log, gap.clone()).await {
+            evidence = Evidence::Absent;
+        }
+        compared.push((gap, evidence));
+        // Further requests could not make the log complete.
+        if evidence >= Evidence::Unknown {
+            break;
         }
     }
-    let comparison = undecided.map_or(Comparison::Complete, |gap| {
-        decide_alone(parts, name, log, &partition, gap)
-    });
-    if comparison == Comparison::Complete && log.gauges.gaps().is_pending() && !gaps.is_empty() {
-        let reader = log.reader.clone();
-        // A gap without its mark is only compared again after the next crash.
-        let _ = dir
-            .device
-            .run(move || gaps.iter().try_for_each(|it| reader.accept_gap(it)))
-            .await;
-    }
-    comparison
+    Ok(Comparison {
+        gaps: compared,
+        leads_in: (partition.leader == parts.broker).then_some(partition.leader_epoch),
+        has_others_in_sync: partition.isr.len() > 1,
+        out_of_sync: out_of_sync(&parts.image.load(), &partition),
+    })
 }
 
-/// Decides on a gap for which no member of the ISR has evidence. Only the leader does that, because
-/// it knows which of the other replicas lack those offsets too.
-fn decide_alone(
-    parts: &RepairerParts,
-    name: &TopicPartition,
-    log: &OpenLog,
-    partition: &PartitionImage,
-    gap: Range<Offset>,
-) -> Comparison {
-    let gaps = log.gauges.gaps();
-    if !gaps.is_pending() {
-        return Comparison::Complete;
-    }
-    // A member that had the records may be repairing them.
-    if partition.leader != parts.broker || gaps.is_lost() && partition.isr.len() > 1 {
-        return Comparison::Unknown;
-    }
-    let image = parts.image.load();
+/// Whether an earlier comparison has accepted the gap.
+async fn is_accepted(dir: &LogDir, log: &OpenLog, gap: Range<Offset>) -> bool {
+    let reader = log.reader.clone();
+    let is_accepted = dir.device.run(move || Ok(reader.is_accepted_gap(&gap)));
+    is_accepted.await.unwrap_or(false)
+}
+
+fn out_of_sync(image: &Image, partition: &PartitionImage) -> Vec<BrokerId> {
     let is_given_up = |id: &BrokerId| {
         let is_removed = partition.special().removing.contains(id);
         let broker = image.brokers.get(id);
-        broker.is_none_or(|it| it.fenced && is_removed)
+        broker.is_none_or(|broker| broker.fenced && is_removed)
     };
-    let absent = partition
-        .replicas
-        .iter()
-        .filter(|id| !partition.isr.contains(id) && !is_given_up(id));
-    let ends = absent.map(|id| (gaps.blocked_at(*id, partition.leader_epoch), *id));
-    match (ends.clone().min(), ends.max()) {
-        (Some((None, id)), _) => return Comparison::Awaits(id),
-        // It has a part of the gap, which can be copied from it once it is in sync.
-        (_, Some((Some(end), id))) if end > gap.start => {
-            gaps.let_pass(id);
-            return Comparison::Awaits(id);
-        }
-        _ => {}
-    }
-    log::warn!(
-        "{name}: no replica has the offsets {} to {}, so reads skip them; unless retention or compaction has removed those records, they are lost",
-        gap.start,
-        gap.end + -1
-    );
-    Comparison::Complete
+    let replicas = partition.replicas.iter().copied();
+    replicas
+        .filter(|id| !partition.isr.contains(id) && !is_given_up(id))
+        .collect()
 }
 
 /// Reads a gap from another replica. Fails if its high watermark hides a part.
@@ -143,7 +128,7 @@ async fn content(
     parts: &RepairerParts,
     (key, name): (PartitionKey, &TopicPartition),
     gap: Range<Offset>,
-) -> Result<Content, FollowError> {
+) -> Result<Evidence, FollowError> {
     let start = requests::local_start(source, (&name.topic, name.partition)).await?;
     let mut offset = start.clamp(gap.start, gap.end + -1);
     while offset < gap.end {
@@ -153,12 +138,12 @@ async fn content(
             Err(FollowError::Rejected(ErrorCode::OffsetOutOfRange)) if offset < start => break,
             Err(FollowError::Rejected(
                 ErrorCode::KafkaStorageError | ErrorCode::CorruptMessage,
-            )) => return Ok(Content::Withheld),
+            )) => return Ok(Evidence::None),
             result => result?,
         };
         let mut headers = batches(&found).map_while(Result::ok).map(|it| it.0);
         if headers.any(|it| it.base_offset < gap.end && it.records_count > 0) {
-            return Ok(Content::Records);
+            return Ok(Evidence::Records);
         }
         match requests::offsets(&found) {
             Some((_, next)) => offset = next.max(offset + 1),
@@ -166,7 +151,7 @@ async fn content(
             None => return Err(FollowError::Rejected(ErrorCode::OffsetNotAvailable)),
         }
     }
-    Ok(Content::Nothing)
+    Ok(Evidence::Absent)
 }
 
 /// Checks the end of each closed segment, with one disk job each.

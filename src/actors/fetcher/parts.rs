@@ -78,6 +78,7 @@ pub struct RepairerParts {
     pub image: Arc<ArcSwap<Image>>,
     pub router: PartitionRouter,
     pub dirs: Arc<LogDirs>,
+    pub clock: Clock,
     pub network: Arc<dyn Network>,
     /// Provides the jitter for the reconnect backoff.
     pub random: Random,

@@ -13,7 +13,7 @@ use bytes::{Bytes, BytesMut};
 use tokio::task::JoinSet;
 
 use super::error::FollowError;
-use super::gaps::{self, Comparison};
+use super::gaps;
 use super::parts::RepairerParts;
 use super::replacement::{Replacement, remove_old_copies};
 use super::requests;
@@ -22,6 +22,7 @@ use crate::log_dir::LogDir;
 use crate::log_dir::open_logs::OpenLog;
 use crate::partition::messages::PartitionKey;
 use milena_net::connector::Connector;
+use milena_replication::missing_segments::Verdict;
 use milena_storage::Damage;
 use milena_telemetry::problems::Alarm;
 use milena_wire::model::health::{Kind, Problem, Severity};
@@ -130,24 +131,18 @@ impl Repairer {
             let Some(log) = self.dir.logs.open_log(&name) else {
                 continue;
             };
-            let comparison = if log.gauges.is_being_replaced() {
-                Comparison::Unknown
+            let verdict = if log.gauges.is_being_replaced() {
+                Verdict::Unknown
             } else {
-                gaps::compare(&self.dir, &self.parts, &name, &log).await
+                gaps::check(&self.dir, &self.parts, &name, &log).await
             };
-            match comparison {
-                Comparison::Complete => {
-                    log.gauges.gaps().confirm();
-                    continue;
-                }
-                Comparison::Lost => {
-                    log.gauges.gaps().note_loss();
-                    self.replace(&name, &log).await;
-                }
-                Comparison::Awaits(_) | Comparison::Unknown => {}
+            match verdict {
+                Verdict::Complete | Verdict::GivenUp(_) => continue,
+                Verdict::Lost => self.replace(&name, &log).await,
+                Verdict::Awaits(_) | Verdict::Unknown => {}
             }
-            if matches!(comparison, Comparison::Awaits(_)) || log.gauges.gaps().is_lost() {
-                let known = problem.unwrap_or_else(|| missing_records(comparison));
+            if matches!(verdict, Verdict::Awaits(_)) || log.gauges.gaps().is_lost() {
+                let known = problem.unwrap_or_else(|| missing_records(&verdict));
                 problem = Some(known.in_partition(&name));
             }
             self.dir.logs.request_gap_check(&name);
@@ -270,9 +265,9 @@ impl Repairer {
     }
 }
 
-fn missing_records(comparison: Comparison) -> Problem {
-    let (message, advice) = match comparison {
-        Comparison::Awaits(id) => (
+fn missing_records(verdict: &Verdict) -> Problem {
+    let (message, advice) = match verdict {
+        Verdict::Awaits(id) => (
             format!("a log lacks a segment that broker {id} may have, so reads of it wait"),
             "start that broker; to give up the records, reassign the partition away from it",
         ),

@@ -15,6 +15,7 @@ use tokio::time::{Instant, sleep};
 
 use super::parts::RepairerParts;
 use super::requests;
+use crate::deletion_hold::Cause;
 use crate::log::messages::Truncate;
 use crate::log_dir::LogDir;
 use crate::log_dir::open_logs::OpenLog;
@@ -272,7 +273,11 @@ fn disposal(parts: &RepairerParts, copy: &Truncated) -> Option<Disposal> {
         let (dir, log) = parts.dirs.open_log(&name)?;
         if !partition.isr.contains(&parts.broker)
             || log.gauges.is_being_replaced()
-            || dir.device.hold().is_held()
+            || dir
+                .device
+                .hold()
+                .permit(Cause::SpareCopy, parts.clock)
+                .is_err()
         {
             return None;
         }
@@ -302,6 +307,7 @@ pub(super) async fn remove_old_copies(dir: &LogDir, parts: &RepairerParts) -> bo
             let path = copy.path(device.path());
             match disposal(&parts, &copy) {
                 None => is_left = true,
+                // The replica is in sync, and has all offsets of this copy in the same epochs.
                 Some(Disposal::Delete) => {
                     disk.remove_dir_all(&path)?;
                     log::info!(

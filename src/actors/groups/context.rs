@@ -12,7 +12,7 @@ use super::memory::GroupMemory;
 use super::topics::ImageTopics;
 use super::watchers::Watchers;
 pub use crate::coordinator::quota::EntryQuota as GroupQuota;
-use crate::deletion_hold::DeletionHold;
+use crate::deletion_hold::{Cause, DeletionHold, Permit, Wait};
 use crate::partition::host::PartitionRouter;
 use crate::partition::settings::SettingsSource;
 use crate::partition::txn_verification::Verify;
@@ -81,6 +81,11 @@ pub struct GroupContext {
 }
 
 impl GroupContext {
+    /// Decides whether offsets may expire now.
+    pub(super) fn expiry_permit(&self) -> Result<Permit, Wait> {
+        self.settings.hold.permit(Cause::GroupOffsets, self.clock)
+    }
+
     pub(super) fn new(
         clock: Clock,
         partitions: PartitionRouter,

@@ -23,6 +23,7 @@ use super::messages::{
 use super::watchers::Watcher;
 use crate::coordinator::quota::QuotaPermit;
 use crate::coordinator::router::partition_of;
+use crate::deletion_hold::Wait;
 use crate::runtime::deadline_timer::{DeadlineTimer, Timeout};
 use crate::runtime::gather::Slot;
 use crate::runtime::panic_watch::PanicWatch;
@@ -561,18 +562,11 @@ impl Handler<Expire> for GroupActor {
     type Result = ();
 
     fn handle(&mut self, _: Expire, ctx: &mut Context<Self>) {
-        if self.context.settings.hold.is_held() {
-            let is_due = self.group.has_expired_offsets(self.context.now());
-            return self.held_expiry.set(is_due.then(|| held_expiry(&self.id)));
-        }
-        self.held_expiry.clear();
-        if self
-            .context
-            .settings
-            .hold
-            .confirmed_time(self.context.clock)
-            .is_some()
-        {
+        let permit = self.context.expiry_permit();
+        let is_due =
+            permit == Err(Wait::Hold) && self.group.has_expired_offsets(self.context.now());
+        self.held_expiry.set(is_due.then(|| held_expiry(&self.id)));
+        if permit.is_ok() {
             let step = self.group.handle_expiry(self.context.now());
             self.apply_step(step, ctx);
         }

@@ -29,6 +29,7 @@ use crate::coordinator::host::{Resign, ShardArgs};
 use crate::coordinator::log_replay::ReplayLimits;
 use crate::coordinator::quota::{ENTRY_BYTES, QuotaPermit};
 use crate::coordinator::shard_log::{Loaded, Shard, ShardLog, ShardState};
+use crate::deletion_hold::Wait;
 use crate::partition::messages::{HighWatermarkMoved, PartitionRequest, WriteMarker};
 use crate::runtime::gather::{Slot, gather};
 use crate::runtime::panic_watch::PanicWatch;
@@ -236,13 +237,12 @@ impl GroupShardActor {
 
     /// Runs the next check for expired offsets after its interval, or when the hold changes.
     fn schedule_expiry(&self, ctx: &mut Context<Self>) {
-        let hold = self.context.settings.hold.clone();
-        let is_held = hold.is_held();
+        let hold_changed = self.context.settings.hold.change();
         let mut interval = self.context.settings.expiry_interval;
-        if is_held {
+        if self.context.expiry_permit() == Err(Wait::Hold) {
             interval = interval.min(HELD_EXPIRY_INTERVAL);
         }
-        let wait = async move { tokio::time::timeout(interval, hold.wait_for(!is_held)).await };
+        let wait = async move { tokio::time::timeout(interval, hold_changed).await };
         ctx.spawn(wait.into_actor(self).map(|_, shard, ctx| {
             shard.broadcast(&Expire);
             shard.schedule_expiry(ctx);
@@ -356,7 +356,8 @@ impl Shard for GroupShardActor {
             let permit = self.context.settings.quota.acquire_loaded(&id, ENTRY_BYTES);
             self.start_group(id, group, permit, ctx);
         }
-        if self.context.settings.hold.is_held() {
+        // The review of a hold must not wait for the first interval.
+        if self.context.expiry_permit() == Err(Wait::Hold) {
             self.broadcast(&Expire);
         }
     }

@@ -11,13 +11,14 @@ use tokio::sync::oneshot;
 
 use super::lifecycle::unlink_later;
 use super::{LogActor, publish_gauges};
+use crate::deletion_hold::Permit;
 use crate::partition::messages::PauseCompaction;
 use milena_storage::{Cleanable, Cleaning, Replacement, StorageError};
 
 /// Begins a cleaning. Returns `None` if there is no longer anything to clean.
 #[derive(Message)]
 #[rtype(result = "Result<Option<Cleaning>, StorageError>")]
-pub struct BeginCleaning(pub Cleanable);
+pub struct BeginCleaning(pub Cleanable, pub Permit);
 
 /// Replaces segments with their cleaned versions, and deletes the originals after a delay. Does
 /// nothing if one of the originals no longer exists.
@@ -30,22 +31,17 @@ impl Handler<BeginCleaning> for LogActor {
 
     fn handle(
         &mut self,
-        BeginCleaning(cleanable): BeginCleaning,
+        BeginCleaning(cleanable, permit): BeginCleaning,
         ctx: &mut Context<Self>,
     ) -> Self::Result {
-        let Some(now) = self
-            .device
-            .hold()
-            .confirmed_time(self.clock)
-            .filter(|_| !self.retired)
-        else {
+        if self.retired {
             return Box::pin(std::future::ready(Ok(None)));
-        };
+        }
         let gauges = Arc::clone(&self.gauges);
         let (reply, begun) = oneshot::channel();
         self.on_disk_thread(
             move |log| {
-                let begun = log.begin_cleaning(&cleanable, now);
+                let begun = log.begin_cleaning(&cleanable, permit.time());
                 publish_gauges(log, &gauges);
                 let _ = reply.send(begun);
             },

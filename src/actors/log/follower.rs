@@ -17,15 +17,16 @@ use super::messages::{
     FollowPromotion, FollowerReply, FromLog, LeadMirror, NotFollowed, ReadPosition, Replicate,
     Replicated, Truncate, transactions_of,
 };
+use super::truncation::Truncator;
 use super::truncation_checkpoint::resuming;
-use super::{LogActor, Ownership, Queued, publish_gauges, truncation, writer_of};
+use super::{LogActor, Ownership, Queued, publish_gauges, writer_of};
 use crate::runtime::gather::Slot;
 
-use milena_replication::{Leadership, Role, Transactions, Truncation};
+use milena_replication::{Leadership, Role, Transactions};
 use milena_storage::{AppendError, DeletedFiles, Log, StorageError};
 use milena_telemetry::record_metrics::AppendedRecords;
 use milena_telemetry::topic_metrics::TopicCount;
-use milena_wire::model::{LeaderEpoch, Offset, Timestamp};
+use milena_wire::model::{LeaderEpoch, Offset};
 use milena_wire::record::{BatchHeader, batches};
 
 /// A queued log operation whose result is reported to the partition in queue order.
@@ -319,36 +320,31 @@ impl Handler<Truncate> for LogActor {
         if !self.follows_in(epoch) {
             return slot.reply(Err(NotFollowed::OtherEpoch));
         }
-        let device = Arc::clone(&self.device);
-        let gauges = Arc::clone(&self.gauges);
-        let truncate = move |log: &mut Log, now| match to {
-            Truncation::To(offset) => {
-                truncation::truncate(log, &device, offset, gauges.high_watermark(), now)
-            }
-            Truncation::RestartAt(offset) => {
-                truncation::save_before_restart(log, &device, epoch, now);
-                log.restart_at(offset)
-            }
-            Truncation::Replace => truncation::replace(log, &device, gauges.high_watermark(), now),
-        };
-        self.truncate_with(truncate, slot, ctx);
+        let truncator = self.truncator(epoch);
+        self.truncate_with(move |log| truncator.run(log, to), slot, ctx);
     }
 }
 
 impl LogActor {
+    pub(super) fn truncator(&self, epoch: LeaderEpoch) -> Truncator {
+        Truncator {
+            device: Arc::clone(&self.device),
+            gauges: Arc::clone(&self.gauges),
+            epoch,
+            clock: self.clock,
+        }
+    }
+
     /// Runs a truncation on a disk thread, and reports the result to the partition.
     pub(super) fn truncate_with(
         &mut self,
-        truncate: impl FnOnce(&mut Log, Timestamp) -> Result<Vec<DeletedFiles>, StorageError>
-        + Send
-        + 'static,
+        truncate: impl FnOnce(&mut Log) -> Result<Vec<DeletedFiles>, StorageError> + Send + 'static,
         slot: Slot<FollowerReply>,
         ctx: &mut Context<Self>,
     ) {
-        let now = self.clock.wall();
         let gauges = Arc::clone(&self.gauges);
         let step = move |log: &mut Log| {
-            let result = truncate(log, now);
+            let result = truncate(log);
             publish_gauges(log, &gauges);
             StepResult::Truncated {
                 result,

@@ -6,9 +6,10 @@
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use arc_swap::ArcSwapOption;
 use prometheus_client::metrics::gauge::Gauge;
 
-use super::unchecked_gaps::UncheckedGaps;
+use milena_replication::missing_segments::GapStatus;
 use milena_telemetry::topic_metrics::TopicCounters;
 use milena_wire::model::Offset;
 
@@ -24,7 +25,8 @@ pub struct PartitionGauges {
     tier_retention: AtomicU8,
     is_being_replaced: AtomicBool,
     is_behind_source_start: AtomicBool,
-    gaps: UncheckedGaps,
+    /// `None` while the log is checked.
+    gaps: ArcSwapOption<GapStatus>,
     topic: Arc<TopicCounters>,
     /// Once the log has failed: the gauge that counts the partition as offline.
     counted_offline: OnceLock<Gauge>,
@@ -60,8 +62,16 @@ impl PartitionGauges {
     }
 
     /// Whether the log may have lost segments.
-    pub(crate) fn gaps(&self) -> &UncheckedGaps {
-        &self.gaps
+    pub(crate) fn gaps(&self) -> GapStatus {
+        self.gaps.load().as_deref().copied().unwrap_or_default()
+    }
+
+    /// Called only by the partition actor.
+    pub(crate) fn set_gaps(&self, status: GapStatus) {
+        if status != self.gaps() {
+            self.gaps
+                .store(status.is_pending().then(|| Arc::new(status)));
+        }
     }
 
     /// Marks the log as failed, and counts it in `offline` for as long as the partition is hosted.

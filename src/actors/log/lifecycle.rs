@@ -15,7 +15,7 @@ use super::device::Device;
 use super::{LogActor, publish_gauges};
 use milena_storage::disk::Disk;
 use milena_storage::log_dir::{
-    DirectoryRole, PartitionDirectory, rename_partition, retire_partition,
+    DirectoryRole, PartitionDirectory, remove_renamed, rename_partition, retire_partition,
 };
 use milena_storage::{ClosedLog, DeletedFiles, Log, StorageError};
 use milena_wire::model::Uuid;
@@ -65,6 +65,9 @@ impl LogActor {
 pub(super) async fn unlink_later(deleted: Vec<DeletedFiles>, device: Arc<Device>, delay: Duration) {
     device.wait_for_need(true, delay).await;
     for files in deleted {
+        // A new segment can have the live name by now, but recovery ignores this one.
+        let is_renamed = |path: &PathBuf| path.extension().is_some_and(|end| end == "deleted");
+        assert!(files.paths.iter().all(is_renamed), "{files:?} are live");
         remove(&device, Arc::new(move |disk| files.unlink(disk))).await;
     }
 }
@@ -128,6 +131,7 @@ impl Handler<Delete> for LogActor {
     type Result = ResponseFuture<Result<(), StorageError>>;
 
     fn handle(&mut self, Delete(unique, role): Delete, ctx: &mut Context<Self>) -> Self::Result {
+        // The metadata has deleted the topic, or has moved this replica to brokers that are in sync.
         self.retired = true;
         let (reply, renamed) = oneshot::channel();
         let disk = Arc::clone(self.device.disk());
@@ -161,7 +165,7 @@ impl Handler<Delete> for LogActor {
 
 pub(crate) async fn remove_later(path: PathBuf, device: Arc<Device>, delay: Duration) {
     device.wait_for_need(true, delay).await;
-    remove(&device, Arc::new(move |disk| disk.remove_dir_all(&path))).await;
+    remove(&device, Arc::new(move |disk| remove_renamed(disk, &path))).await;
 }
 
 /// Renames a log's directory for deletion or as a stray. Returns its new path, or `None` if it no

@@ -10,6 +10,7 @@ use actix::prelude::*;
 use bytes::Bytes;
 
 use super::requests::{Append, AppendInfo, AppendReply, DeleteRecordsError};
+use crate::deletion_hold::Permit;
 use crate::runtime::disk_threads::DiskThreads;
 use crate::runtime::gather::Slot;
 use milena_replication::fetcher::Position;
@@ -73,6 +74,7 @@ pub struct AppendMarker {
 pub struct MoveLogStart {
     /// The new log start offset.
     pub before: Offset,
+    pub permit: Permit,
     /// Whether later records replace the deleted ones, and must therefore be flushed first. If that
     /// fails, the log start offset stays.
     pub flush_first: bool,

@@ -13,9 +13,11 @@ use super::lifecycle::unlink_later;
 use super::messages::FromLog;
 use super::tiering::LocalRetention;
 use super::{LogActor, publish_gauges};
+use crate::deletion_hold::{Cause, Permit, decide};
+use crate::runtime::clock::Clock;
 use milena_replication::Role;
 use milena_storage::{DeletedFiles, Expiry, Log, StorageError};
-use milena_wire::model::{Offset, Timestamp};
+use milena_wire::model::Offset;
 
 /// The maximum segments that one disk job deletes. Each needs a flush, and appends wait for the
 /// job.
@@ -55,13 +57,10 @@ impl Handler<ExpireProducers> for LogActor {
     type Result = ();
 
     fn handle(&mut self, _: ExpireProducers, _: &mut Context<Self>) {
-        if let Some(now) = self
-            .device
-            .hold()
-            .confirmed_time(self.clock)
-            .filter(|_| !self.retired)
+        if let Ok(permit) = self.device.hold().permit(Cause::IdleState, self.clock)
+            && !self.retired
         {
-            self.with_log(move |log| log.expire_producers(now));
+            self.with_log(move |log| log.expire_producers(permit.time()));
         }
     }
 }
@@ -70,7 +69,7 @@ impl Handler<ApplyRetention> for LogActor {
     type Result = ResponseFuture<()>;
 
     fn handle(&mut self, request: ApplyRetention, ctx: &mut Context<Self>) -> Self::Result {
-        let now = self.device.hold().confirmed_time(self.clock);
+        let permit = self.device.hold().permit(Cause::IdleState, self.clock);
         let is_idle = !std::mem::replace(&mut self.written_to, false);
         let gauges = Arc::clone(&self.gauges);
         let hanging = Arc::clone(&self.hanging);
@@ -78,7 +77,7 @@ impl Handler<ApplyRetention> for LogActor {
         let idle_ms =
             (self.leads() && !self.is_mirroring).then_some(self.config.hanging_transaction_ms);
         let maintain = move |log: &mut Log| {
-            if let Some(now) = now {
+            if let Ok(now) = permit.map(Permit::time) {
                 gauges.set_hanging_transaction(hanging.check(log, idle_ms, now));
                 log.expire_producers(now);
             }
@@ -112,9 +111,9 @@ impl Handler<DeleteSegments> for LogActor {
 struct Deletion {
     device: Arc<Device>,
     local: Option<Arc<LocalRetention>>,
-    expiry: Expiry,
+    leads: bool,
     urgency: Urgency,
-    now: Timestamp,
+    clock: Clock,
     high_watermark: Offset,
 }
 
@@ -141,28 +140,36 @@ impl Deletion {
     fn attempt(&self, log: &mut Log) -> Result<Vec<DeletedFiles>, StorageError> {
         let job_end = log.end_of_oldest(SEGMENTS_PER_JOB_MAX);
         let limit = job_end.map_or(self.high_watermark, |end| end.min(self.high_watermark));
+        // The job may have waited for its thread, so the decision is made here.
+        let facts = self.device.hold().facts(self.clock);
         if let Some(retention) = &self.local {
-            return retention.apply(log, self.now, limit);
+            let permit = decide(Cause::UploadedSegments, facts);
+            return permit.map_or(Ok(Vec::new()), |permit| {
+                retention.apply(log, permit.time(), limit)
+            });
         }
-        // During a hold, DeleteRecords must still free space.
-        let expiry = if self.device.hold().is_held() {
-            Expiry::None
-        } else {
-            self.expiry
-        };
-        let deleted = log.delete_expired(self.now, limit, expiry)?;
+        let leads = self.leads;
+        // Without a permit, the segments below the log start offset are still deleted.
+        let expiry =
+            match [Cause::Size { leads }, Cause::Age { leads }].map(|cause| decide(cause, facts)) {
+                [Ok(_), Ok(_)] => Expiry::SizeAndAge,
+                [Ok(_), Err(_)] => Expiry::Size,
+                [Err(_), _] => Expiry::None,
+            };
+        let now = facts.wall;
+        let deleted = log.delete_expired(now, limit, expiry)?;
         if self.urgency == Urgency::None || !deleted.is_empty() {
             return Ok(deleted);
         }
         let level = self.device.space().measure()?;
         // The full disk may be a follower's, whose floor is assumed to be the same.
         let free_bytes = level.when_full().copied_bytes_max();
-        log.expire_batches(self.now, self.high_watermark, expiry, free_bytes)?;
+        log.expire_batches(now, self.high_watermark, expiry, free_bytes)?;
         let Urgency::Trim { checkpointed } = self.urgency else {
             return Ok(deleted);
         };
         let free_bytes = level.copied_bytes_max();
-        log.trim(self.now, checkpointed.min(self.high_watermark), free_bytes)
+        log.trim(now, checkpointed.min(self.high_watermark), free_bytes)
     }
 }
 
@@ -182,17 +189,12 @@ impl LogActor {
         if self.retired {
             return Box::pin(std::future::ready(()));
         }
-        let confirmed = self.device.hold().confirmed_time(self.clock);
         let deletion = Deletion {
             device: Arc::clone(&self.device),
             local: self.local_retention.clone(),
-            expiry: match confirmed {
-                _ if !self.leads() => Expiry::None,
-                Some(_) => Expiry::SizeAndAge,
-                None => Expiry::Size,
-            },
+            leads: self.leads(),
             urgency,
-            now: confirmed.unwrap_or_else(|| self.clock.wall()),
+            clock: self.clock,
             high_watermark,
         };
         let gauges = Arc::clone(&self.gauges);

@@ -83,10 +83,11 @@ impl Handler<RestartFromTier> for LogActor {
         if !self.follows_in(epoch) {
             return slot.reply(Err(NotFollowed::OtherEpoch));
         }
-        let device = Arc::clone(&self.device);
-        let restart = move |log: &mut Log, now| {
-            super::truncation::save_before_restart(log, &device, epoch, now);
-            log.restart_with_producers(offset, &producers, now)
+        let truncator = self.truncator(epoch);
+        // The tier has the committed records up to `offset`. Any that differ here are saved first.
+        let restart = move |log: &mut Log| {
+            truncator.save_before_restart(log);
+            log.restart_with_producers(offset, &producers, truncator.clock.wall())
         };
         self.truncate_with(restart, slot, ctx);
     }

@@ -1,92 +1,131 @@
 //! Truncates a follower's log to match its leader, and first saves the removed records.
 //!
 //! Runs on a disk thread. A replica learns late which records are committed, and after a restart it
-//! knows only its last checkpoint, so it saves all of them. Invariant: records below the high
-//! watermark are not truncated until they are saved, unless `milena.truncated.retention.ms` is 0.
+//! knows only its last checkpoint, so it saves all of them. Invariants: records below the high
+//! watermark are truncated only for a leader of a later epoch, and not until they are saved, unless
+//! `milena.truncated.retention.ms` is 0.
+
+use std::sync::Arc;
 
 use super::device::Device;
+use super::gauges::PartitionGauges;
 use super::partition_of;
+use crate::deletion_hold::Cause;
+use crate::runtime::clock::Clock;
+use milena_replication::{Truncation, may_truncate};
 use milena_storage::log_dir::truncated::Truncated;
 use milena_storage::{DeletedFiles, Log, StorageError};
-use milena_wire::model::{LeaderEpoch, Offset, Timestamp};
+use milena_wire::model::{LeaderEpoch, Offset};
 
 /// A log that restarts saves at most about this much, from its end.
 const RESTART_BYTES_MAX: u64 = 1 << 30;
 
-/// Removes the records from `offset` on.
-///
-/// # Errors
-/// Fails if committed records cannot be saved, or if the truncation fails.
-pub(super) fn truncate(
-    log: &mut Log,
-    device: &Device,
-    offset: Offset,
-    high_watermark: Offset,
-    now: Timestamp,
-) -> Result<Vec<DeletedFiles>, StorageError> {
-    // Otherwise every retry on a full disk would save the records again.
-    log.prepare_truncation(offset)?;
-    let is_committed = offset.max(log.log_start_offset()) < high_watermark;
-    if let Some(records) = describe(log, device, offset, is_committed, now) {
-        save(log, device, offset, records)?;
-    }
-    log.truncate_to(offset, now)
+/// The surroundings of one truncation.
+pub(super) struct Truncator {
+    pub(super) device: Arc<Device>,
+    pub(super) gauges: Arc<PartitionGauges>,
+    /// The leader epoch in which the truncation was decided.
+    pub(super) epoch: LeaderEpoch,
+    pub(super) clock: Clock,
 }
 
-/// Saves the end of a log that is about to restart beyond it, in leader epoch `epoch`.
-///
-/// Usually the leader has deleted or uploaded these records. But after an election that this
-/// replica has missed, nothing shows whether the leader ever had them.
-pub(super) fn save_before_restart(log: &Log, device: &Device, epoch: LeaderEpoch, now: Timestamp) {
-    // On a full disk, the leader has deleted them to make room.
-    if device.space().is_low() || log.reader().epoch_for(log.log_end_offset() + -1) == Some(epoch) {
-        return;
+impl Truncator {
+    /// # Errors
+    /// Fails if committed records cannot be saved, or if the truncation fails.
+    pub(super) fn run(
+        &self,
+        log: &mut Log,
+        truncation: Truncation,
+    ) -> Result<Vec<DeletedFiles>, StorageError> {
+        match truncation {
+            Truncation::To(offset) => self.truncate(log, offset),
+            Truncation::RestartAt(offset) => {
+                // The leader has deleted all offsets that this log has.
+                let end = log.log_end_offset();
+                assert!(
+                    offset >= end,
+                    "a log that ends at {end} would restart at {offset}"
+                );
+                self.save_before_restart(log);
+                log.restart_at(offset)
+            }
+            Truncation::Replace => self.replace(log),
+        }
     }
-    // Starting one offset before a segment links that segment instead of copying it.
-    let offset = log.start_of_newest(RESTART_BYTES_MAX) + -1;
-    if let Some(records) = describe(log, device, offset, false, now) {
-        // A failure is logged, and returned only for committed records.
-        let _ = save(log, device, offset, records);
+
+    /// Removes the records from `offset` on, which the leader lacks.
+    fn truncate(&self, log: &mut Log, offset: Offset) -> Result<Vec<DeletedFiles>, StorageError> {
+        let committed =
+            log.log_start_offset()..self.gauges.high_watermark().min(log.log_end_offset());
+        let last_epoch = log.reader().epoch_for(committed.end + -1);
+        assert!(
+            may_truncate(offset, committed.clone(), last_epoch, self.epoch),
+            "the leader of epoch {} would truncate {} at {offset}, although the records up to {} were committed in that epoch",
+            self.epoch,
+            log.directory().display(),
+            committed.end
+        );
+        // Otherwise every retry on a full disk would save the records again.
+        log.prepare_truncation(offset)?;
+        let is_committed = offset.max(committed.start) < committed.end;
+        if let Some(records) = self.describe(log, offset, is_committed) {
+            save(log, &self.device, offset, records)?;
+        }
+        log.truncate_to(offset, self.clock.wall())
     }
-}
 
-/// Saves all segments of a damaged log as links, and empties it.
-pub(super) fn replace(
-    log: &mut Log,
-    device: &Device,
-    high_watermark: Offset,
-    at: Timestamp,
-) -> Result<Vec<DeletedFiles>, StorageError> {
-    let epoch = log.reader().epoch_for(high_watermark + -1);
-    let copy = Truncated {
-        partition: partition_of(log).ok_or_else(|| device.poisoned())?,
-        offsets: log.log_start_offset()..high_watermark,
-        at,
-        is_committed: false,
-        damaged: Some(epoch.unwrap_or(LeaderEpoch(0))),
-    };
-    log.save_tail(Offset(-1), &copy.path(device.path()))?;
-    log.restart_at(Offset::ZERO)
-}
+    /// Saves the end of a log that is about to restart beyond it.
+    ///
+    /// Usually the leader has deleted or uploaded these records. But after an election that this
+    /// replica has missed, nothing shows whether the leader ever had them.
+    pub(super) fn save_before_restart(&self, log: &Log) {
+        let last_epoch = log.reader().epoch_for(log.log_end_offset() + -1);
+        // On a full disk, the leader has deleted them to make room.
+        if self.device.space().is_low() || last_epoch == Some(self.epoch) {
+            return;
+        }
+        // Starting one offset before a segment links that segment instead of copying it.
+        let offset = log.start_of_newest(RESTART_BYTES_MAX) + -1;
+        if let Some(records) = self.describe(log, offset, false) {
+            // A failure is logged, and returned only for committed records.
+            let _ = save(log, &self.device, offset, records);
+        }
+    }
 
-/// Describes the records from `offset` on. Returns `None` if there are none, or none are kept.
-fn describe(
-    log: &Log,
-    device: &Device,
-    offset: Offset,
-    is_committed: bool,
-    at: Timestamp,
-) -> Option<Truncated> {
-    let offsets = offset.max(log.log_start_offset())..log.log_end_offset();
-    let is_kept =
-        !offsets.is_empty() && (device.truncated_retention().ms > 0 || device.hold().is_held());
-    is_kept.then_some(Truncated {
-        partition: partition_of(log)?,
-        offsets,
-        at,
-        is_committed,
-        damaged: None,
-    })
+    /// Saves all segments of a damaged log as links, and empties it. The replica has left the ISR, so
+    /// it cannot be elected while it is empty.
+    fn replace(&self, log: &mut Log) -> Result<Vec<DeletedFiles>, StorageError> {
+        assert!(
+            self.gauges.is_being_replaced(),
+            "{} would be emptied without a replacement",
+            log.directory().display()
+        );
+        let high_watermark = self.gauges.high_watermark();
+        let epoch = log.reader().epoch_for(high_watermark + -1);
+        let copy = Truncated {
+            partition: partition_of(log).ok_or_else(|| self.device.poisoned())?,
+            offsets: log.log_start_offset()..high_watermark,
+            at: self.clock.wall(),
+            is_committed: false,
+            damaged: Some(epoch.unwrap_or(LeaderEpoch(0))),
+        };
+        log.save_tail(Offset(-1), &copy.path(self.device.path()))?;
+        log.restart_at(Offset::ZERO)
+    }
+
+    /// Describes the records from `offset` on. Returns `None` if there are none, or none are kept.
+    fn describe(&self, log: &Log, offset: Offset, is_committed: bool) -> Option<Truncated> {
+        let offsets = offset.max(log.log_start_offset())..log.log_end_offset();
+        let is_waived = self.device.truncated_retention().ms <= 0
+            && (self.device.hold().permit(Cause::SpareCopy, self.clock)).is_ok();
+        (!offsets.is_empty() && !is_waived).then_some(Truncated {
+            partition: partition_of(log)?,
+            offsets,
+            at: self.clock.wall(),
+            is_committed,
+            damaged: None,
+        })
+    }
 }
 
 fn save(

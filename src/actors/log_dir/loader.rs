@@ -11,6 +11,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use crate::deletion_hold::Cause;
 use crate::log_dir::LogDir;
 use crate::log_dir::assignment::LogDirs;
 use crate::log_dir::recovery_progress::ProgressReporter;
@@ -208,7 +209,8 @@ impl LogLoader {
     /// No producer expires by a clock that is not confirmed yet.
     fn config_for_loading(&self) -> Arc<LogConfig> {
         let mut config = Arc::clone(&self.config);
-        if self.dir.device.hold().confirmed_time(self.clock).is_none() {
+        let hold = self.dir.device.hold();
+        if hold.permit(Cause::IdleState, self.clock).is_err() {
             Arc::make_mut(&mut config).producer_id_expiration_ms = i64::MAX;
         }
         config

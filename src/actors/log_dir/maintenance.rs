@@ -12,6 +12,7 @@ use actix::prelude::*;
 use super::LogDir;
 use super::checkpoints::write_checkpoints;
 use super::scrubber::Scrubber;
+use crate::deletion_hold::{Cause, Permit};
 use crate::log::retention::{ApplyRetention, DeleteSegments, ExpireProducers, Urgency};
 use crate::runtime::clock::Clock;
 use milena_storage::StorageError;
@@ -196,8 +197,8 @@ async fn delete_urgently(dir: &LogDir, is_full: bool) {
 }
 
 async fn expire_truncated(dir: Arc<LogDir>, clock: Clock) {
-    let hold = dir.device.hold();
-    let Some(now) = hold.confirmed_time(clock).filter(|_| !hold.is_held()) else {
+    let permit = dir.device.hold().permit(Cause::TruncatedRecords, clock);
+    let Ok(now) = permit.map(Permit::time) else {
         return;
     };
     let device = Arc::clone(&dir.device);

@@ -14,6 +14,7 @@ use super::loader::data_loss::has_segments;
 use super::strays::delete_partition;
 use milena_metadata::Image;
 use milena_storage::StorageError;
+use milena_storage::log_dir::remove_renamed;
 use milena_storage::log_dir::truncated;
 use milena_storage::log_dir::{self, DirectoryRole, PartitionDirectory};
 use milena_wire::model::health::StrayDirectory;
@@ -109,7 +110,7 @@ impl LogDirs {
                 return Ok(false);
             }
             if is_set_aside {
-                disk.remove_dir_all(&parent.join(name))?;
+                remove_renamed(disk, &parent.join(name))?;
             } else {
                 delete_partition(&device, &renamed, unique)?;
             }

@@ -14,7 +14,7 @@ use crate::runtime::disk_threads::DiskThreads;
 use milena_metadata::Image;
 use milena_storage::StorageError;
 use milena_storage::log_dir::{
-    DirectoryRole, current_directory_name, rename_partition, retire_partition,
+    DirectoryRole, current_directory_name, remove_renamed, rename_partition, retire_partition,
 };
 use milena_storage::partition_metadata::read_partition_metadata;
 use milena_wire::model::{BrokerId, TopicId, TopicPartition, Uuid};
@@ -189,5 +189,5 @@ pub(super) fn delete_partition(
     // Rename first, so that the next start finishes the removal after a crash.
     let renamed = retire_partition(disk, device.path(), name, unique)?;
     disk.sync_dir(device.path())?;
-    renamed.map_or(Ok(()), |path| disk.remove_dir_all(&path))
+    renamed.map_or(Ok(()), |path| remove_renamed(disk, &path))
 }

@@ -25,7 +25,7 @@ use crate::log_dir::reporter::Assign;
 use crate::runtime::byte_throttle::ByteThrottle;
 use crate::runtime::clock::Clock;
 use milena_replication::PartitionKey;
-use milena_storage::log_dir::{DirectoryRole, suffixed_directory_name};
+use milena_storage::log_dir::{DirectoryRole, remove_renamed, suffixed_directory_name};
 use milena_storage::{Chunk, CopyError, Log, LogReader, StorageError};
 use milena_wire::model::{TopicPartition, Uuid};
 
@@ -140,7 +140,7 @@ pub(super) async fn run(task: Move) -> MoveOutcome {
 pub(super) fn remove_unwatched(dir: &LogDir, path: PathBuf) {
     let disk = Arc::clone(dir.device.disk());
     dir.device.threads().run_unwatched(move || {
-        if let Err(error) = disk.remove_dir_all(&path) {
+        if let Err(error) = remove_renamed(&*disk, &path) {
             log::warn!("could not remove the unfinished copy of a moved log: {error}");
         }
     });
@@ -401,7 +401,7 @@ impl Move {
     async fn remove(&self, path: PathBuf) {
         let disk = Arc::clone(self.to.device.disk());
         let removed = self.on_target(move || match disk.exists(&path) {
-            Ok(true) => disk.remove_dir_all(&path),
+            Ok(true) => remove_renamed(&*disk, &path),
             exists => exists.map(|_| ()),
         });
         if let Ok(Err(error)) = removed.await {

@@ -122,6 +122,8 @@ impl LogActor {
                 Ok(new) => new,
                 Err(refused) => return Ok((log, Err(refused))),
             };
+            // The copy is flushed and has the partition's name, so the old log can go.
+            assert_eq!(new.log_end_offset(), log.log_end_offset());
             let threads = from.threads().clone();
             // If these threads have stopped, the next start resolves the leftover directory.
             let left = threads

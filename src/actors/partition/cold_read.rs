@@ -5,9 +5,9 @@
 
 use std::sync::Arc;
 
+use super::missing_segments::GapGuard;
 use super::published_bounds::PublishedBounds;
 use super::throttles::Throttles;
-use crate::log::gauges::PartitionGauges;
 use crate::runtime::disk_threads::{DiskThreads, JobFailure};
 use milena_storage::{DeferredRead, LogReader, ReadError, ReadPlan};
 use milena_telemetry::topic_metrics::TopicCounters;
@@ -60,7 +60,7 @@ pub enum ColdRead {
         read: DeferredRead,
         committed_only: bool,
         /// Set if the read must not skip the end of a segment.
-        gap_guard: Option<Arc<PartitionGauges>>,
+        gap_guard: Option<GapGuard>,
     },
     /// The range is known, as in a chunk from the remote tier.
     Planned(ReadPlan, Vec<AbortedTransaction>),
@@ -111,7 +111,7 @@ impl ColdRead {
                     return Ok(None);
                 };
                 let (log, from) = read.source();
-                if skips_gap(gap_guard.as_deref(), from, &plan) {
+                if gap_guard.is_some_and(|guard| guard.stops(from, &plan)) {
                     return Ok(None);
                 }
                 let aborted = aborted_in(log, from, &plan, committed_only)?;
@@ -140,11 +140,6 @@ impl PlannedRead {
             ..self
         }))
     }
-}
-
-/// Whether a plan skips offsets that may be lost. The partition then rejects reads of them.
-pub(super) fn skips_gap(guard: Option<&PartitionGauges>, from: Offset, plan: &ReadPlan) -> bool {
-    guard.is_some_and(|it| it.gaps().note_read(from, plan))
 }
 
 /// Returns the aborted transactions that overlap the planned range, if the reader needs them.
@@ -185,6 +180,7 @@ mod tests {
     use milena_wire::record::padding_batch;
 
     #[test]
+    #[expect(clippy::disallowed_methods, reason = "the log has no actor")]
     fn committed_read_of_a_segment_that_was_just_deleted_is_out_of_range() {
         let (disk, now) = (Arc::new(MemoryDisk::new()), Timestamp(1));
         let config = Arc::new(LogConfig {

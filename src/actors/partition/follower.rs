@@ -8,6 +8,7 @@ use actix::prelude::*;
 
 use super::PartitionActor;
 use super::messages::{FetchedBy, LogStartMoved, PartitionRequest};
+use crate::deletion_hold::Cause;
 use crate::log::messages::{
     FollowerReply, MoveLogStart, ReadPosition, Replicate, Replicated, Truncate,
 };
@@ -224,10 +225,14 @@ impl PartitionActor {
     }
 
     /// Advances the log start offset to follow the leader's.
-    pub(super) fn follow_log_start(&self, before: Offset) {
-        self.gauges.gaps().confirm_start(before);
+    pub(super) fn follow_log_start(&mut self, before: Offset) {
+        let Ok(permit) = self.permit(Cause::DecidedStart) else {
+            return;
+        };
+        self.update_gaps(|gaps| gaps.handle_deletion(before));
         self.log.do_send(MoveLogStart {
             before,
+            permit,
             flush_first: self.holds_snapshots(),
             caller: None,
         });

@@ -1,15 +1,12 @@
 //! The requests that a partition actor handles, and their replies. Request handlers send them
 //! through the partition router.
 
-use std::sync::Arc;
-
 use actix::{Message, Recipient};
 
 pub use super::cold_read::PlannedRead;
-use super::cold_read::skips_gap;
 use super::delayed_fetch::FetchWaker;
+use super::missing_segments::GapGuard;
 use super::session_watch::WatchedBy;
-use crate::log::gauges::PartitionGauges;
 use crate::log::messages::{NotFollowed, ReadPosition, Replicate, Truncate};
 use crate::runtime::disk_threads::DiskThreads;
 use crate::runtime::gather::Slot;
@@ -173,7 +170,7 @@ pub struct View {
     /// The threads for blocking reads.
     pub threads: DiskThreads,
     /// Set while the log may have lost segments.
-    pub(crate) gap_guard: Option<Arc<PartitionGauges>>,
+    pub(crate) gap_guard: Option<GapGuard>,
     /// Whether the log is that of a mirror, and so has no batches of `leader_epoch`.
     pub(crate) is_copy: bool,
 }
@@ -196,7 +193,8 @@ impl View {
             return Ok(None);
         }
         let plan = self.log.plan_verified(from, bytes_max, bound, true)?;
-        Ok((!skips_gap(self.gap_guard.as_deref(), from, &plan)).then_some(plan))
+        let stops = |guard: &GapGuard| guard.stops(from, &plan);
+        Ok((!self.gap_guard.as_ref().is_some_and(stops)).then_some(plan))
     }
 }
 

@@ -14,6 +14,7 @@ use actix::prelude::*;
 use super::epoch_skip::SkipEpoch;
 use super::messages::{Append, AppendReply, PartitionRequest, WriteError};
 use super::{PartitionActor, lookup};
+use crate::deletion_hold::{Cause, Permit, Wait};
 use crate::log::LogActor;
 use crate::log::messages::{
     AppendMarker, AppendToLog, ChangeRole, FollowPromotion, FollowerReply, LeadMirror, NotFollowed,
@@ -38,6 +39,8 @@ pub(super) struct Mirrored {
     pub(super) metadata: Arc<MirrorPartition>,
     /// On the leader: the offset that must be committed before the next fetch from the source.
     pub(super) awaited_commit: Offset,
+    /// On the leader: the latest permit to adopt the log start offset of the source.
+    start_permit: Option<Permit>,
 }
 
 /// Appends a control batch after the copied records, and replies once it is committed.
@@ -172,11 +175,14 @@ impl PartitionActor {
         if self.mirror.as_ref().map(|mirror| &mirror.metadata) == metadata.as_ref() {
             return;
         }
-        let awaited_commit = self.mirror.as_ref().map(|it| it.awaited_commit);
+        let before = self.mirror.take();
         self.mirror = metadata.map(|metadata| {
             Box::new(Mirrored {
                 metadata,
-                awaited_commit: awaited_commit.unwrap_or_default(),
+                awaited_commit: before
+                    .as_ref()
+                    .map_or(Offset::default(), |old| old.awaited_commit),
+                start_permit: before.and_then(|old| old.start_permit),
             })
         });
         let image = self.latest_image.load();
@@ -247,26 +253,31 @@ impl PartitionActor {
 
     /// Returns the offset below which the copy is deleted: the source's start, unless the topic is
     /// protected or deletion is on hold.
-    fn permitted_start(&self, source_start: Offset) -> Offset {
-        let is_due = source_start > self.log_start_for(self.reader.log_start_offset())
-            && !is_protected(&self.latest_image.load(), &self.name.topic);
-        let is_held = is_due && self.tiering.hold().is_held();
-        self.gauges.set_behind_source_start(is_held);
-        if is_due && !is_held {
-            source_start
-        } else {
-            Offset::ZERO
-        }
+    fn permitted_start(&mut self, source_start: Offset) -> Offset {
+        let is_due = source_start > self.log_start_for(self.reader.log_start_offset());
+        let permit = is_due.then(|| {
+            let is_protected = is_protected(&self.latest_image.load(), &self.name.topic);
+            self.permit(Cause::SourceStart { is_protected })
+        });
+        self.gauges
+            .set_behind_source_start(permit == Some(Err(Wait::Hold)));
+        let (Some(Ok(permit)), Some(mirror)) = (permit, &mut self.mirror) else {
+            return Offset::ZERO;
+        };
+        mirror.start_permit = Some(permit);
+        source_start
     }
 
     /// Deletes the records that the source has deleted, as DeleteRecords does.
     pub(super) fn follow_source_start(&self, before: Offset, ctx: &mut Context<Self>) {
-        if before > self.log_start_for(self.reader.log_start_offset()) {
+        if before > self.log_start_for(self.reader.log_start_offset())
+            && let Some(permit) = self.mirror.as_ref().and_then(|mirror| mirror.start_permit)
+        {
             let caller = PendingDelete {
                 deadline: self.clock.now() + DELETE_TIMEOUT,
                 slot: Slot::calling(drop),
             };
-            self.delete_records(before, caller, ctx);
+            self.delete_records(before, permit, caller, ctx);
         }
     }
 }

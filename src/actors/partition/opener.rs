@@ -37,6 +37,7 @@ use crate::tiering::Tiering;
 use milena_metadata::{Image, PartitionImage};
 use milena_replication::data_loss::OtherReplicas;
 use milena_replication::log_location::OfflineReason;
+use milena_replication::missing_segments::MissingSegments;
 use milena_replication::{Assignment, PartitionConfig};
 use milena_storage::log_dir::DirectoryRole;
 use milena_storage::{Log, StorageError};
@@ -462,7 +463,7 @@ impl PartitionOpener {
         } = site.log;
         let rules = site.metadata.config;
         let (assignment, reassign) = first_assignment(&log, site.metadata);
-        let machine = machine::load(
+        let mut machine = machine::load(
             &mut log,
             self.broker,
             assignment,
@@ -470,14 +471,14 @@ impl PartitionOpener {
             loaded.stored.high_watermark,
             self.clock.now(),
         );
+        if let Some(start) = unchecked {
+            *machine.missing_segments_mut() = MissingSegments::unchecked(start);
+        }
         let watch =
             |what: &str| PanicWatch::new(format!("{what} {name}"), Arc::clone(&self.on_panic));
         let reader = log.reader();
         let topic = self.metrics.topics.of(&name.topic);
         let gauges = Arc::new(PartitionGauges::new(topic));
-        if let Some(start) = unchecked {
-            gauges.gaps().begin(start);
-        }
         let log_gauges = Arc::clone(&gauges);
         let device = Arc::clone(&dir.device);
         let settings = Arc::clone(&config);

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use actix::prelude::*;
 
 use super::PartitionActor;
-use super::cold_read::{ColdRead, PlannedRead, aborted_in, skips_gap};
+use super::cold_read::{ColdRead, PlannedRead, aborted_in};
 use super::lookup::tiered_log;
 use super::messages::{FetchingReplica, Read, ReadFailure, ReadReply};
 use super::mirror::end_of_epoch;
@@ -249,7 +249,7 @@ impl PartitionActor {
 
     fn passes_gaps(&self, read: &Read) -> bool {
         read.replica
-            .is_some_and(|it| self.gauges.gaps().may_pass(it.id))
+            .is_some_and(|replica| self.partition.missing_segments().may_pass(replica.id))
     }
 
     fn read(&mut self, read: &Read) -> Result<PlannedRead, ReadFailure> {
@@ -276,8 +276,8 @@ impl PartitionActor {
             read.whole_first_batch,
             self.clock.wall(),
         )?;
-        let gap_guard = self.gap_guard().filter(|_| !self.passes_gaps(read));
-        if skips_gap(gap_guard.as_deref(), offset, &plan) {
+        let gap_guard = self.gap_guard.clone().filter(|_| !self.passes_gaps(read));
+        if gap_guard.is_some() && self.stops_at_gap(offset, &plan) {
             return Err(ReadFailure::MayBeLost);
         }
         let bytes = deferred

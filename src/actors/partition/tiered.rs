@@ -14,6 +14,7 @@ use tokio::sync::watch;
 
 use super::messages::{DeleteRecordsError, PartitionRequest};
 use super::{PartitionActor, Reassign};
+use crate::deletion_hold::Permit;
 use crate::log::messages::{MoveLogStart, PendingDelete};
 use crate::log::tiering::{LocalRetention, SetLocalRetention, replica_log};
 use crate::runtime::gather::Slot;
@@ -338,15 +339,24 @@ impl PartitionActor {
     pub(super) fn delete_records(
         &self,
         before: Offset,
+        permit: Permit,
         caller: PendingDelete,
         ctx: &mut Context<Self>,
     ) {
+        // Only committed records are deleted, so no later leader can truncate below the start.
+        let high_watermark = self.partition.high_watermark();
+        assert!(
+            before <= high_watermark,
+            "{} would start at {before}, beyond its high watermark {high_watermark}",
+            self.name
+        );
         let log = self.log.clone();
         let flush_first = self.holds_snapshots();
         let move_start = move |caller| {
             let caller = Some(caller);
             log.do_send(MoveLogStart {
                 before,
+                permit,
                 flush_first,
                 caller,
             });

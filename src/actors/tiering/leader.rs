@@ -14,6 +14,7 @@ use tokio::time::Instant;
 
 use super::replica::{Phase, Replica};
 use super::{TieringError, manifest_id, manifest_ref};
+use crate::deletion_hold::{Cause, Wait, decide};
 use crate::log::gauges::PartitionGauges;
 use milena_metadata::Refusal;
 use milena_metadata::controller::RemoteLogUpdate;
@@ -31,6 +32,8 @@ use milena_wire::model::{
 const RETENTION_SEGMENTS_MAX: usize = 1024;
 /// The number of task intervals after which the committed manifest is checked again.
 const CHECK_INTERVALS: u32 = 20;
+const BY_SIZE: Cause = Cause::Size { leads: true };
+const BY_AGE: Cause = Cause::Age { leads: true };
 
 /// One leadership of a tiered partition.
 pub(crate) struct Leader {
@@ -105,12 +108,12 @@ impl Leader {
         let hold = &self.replica.tiering.hold;
         loop {
             updates.mark_unchanged();
-            let was_held = hold.is_held();
+            let hold_changed = hold.change();
             if attempts.check(self.note_loss(step().await)).await == Some(false) {
                 tokio::select! {
                     biased;
                     _ = updates.changed() => {}
-                    () = hold.wait_for(!was_held) => {}
+                    () = hold_changed => {}
                     () = tokio::time::sleep(self.replica.tiering.interval) => {}
                 }
             }
@@ -211,11 +214,13 @@ impl Leader {
             return Ok(false);
         };
         let replica = &self.replica;
-        let was_held = replica.tiering.hold.is_held();
-        if !was_held {
+        let tiering = &replica.tiering;
+        // During a hold, the step only tells the review whether it would delete.
+        let is_review = tiering.permit(BY_SIZE) == Err(Wait::Hold);
+        if !is_review {
             self.gauges.set_tier_retention_due(None);
         }
-        if !was_held && !replica.tiering.applies_retention() {
+        if !is_review && !tiering.applies_retention() {
             settings.retention = Limits::default();
         }
         let remote = replica.remote();
@@ -224,11 +229,14 @@ impl Leader {
             self.publish_oldest_pending(remote.resume_offset().max(local.start))
                 .await;
         }
-        let confirmed = replica.tiering.hold.confirmed_time(replica.tiering.clock);
-        if confirmed.is_none() && !was_held {
+        let mut facts = tiering.hold.facts(tiering.clock);
+        if is_review {
+            facts = facts.after_hold();
+        }
+        if decide(BY_AGE, facts).is_err() {
             settings.retention.ms = None;
         }
-        let now = confirmed.unwrap_or_else(|| replica.tiering.clock.wall());
+        let now = facts.wall;
         let change = match next_retention_step(&settings, &remote, &local, now) {
             None => None,
             Some(RetentionStep::Commit(change)) => Some(change),
@@ -243,10 +251,10 @@ impl Leader {
                 (start > remote.log_start).then_some(RemoteLogChange::AdvanceStart(start))
             }
         };
-        if was_held {
+        if is_review {
             self.gauges.set_tier_retention_due(Some(change.is_some()));
         }
-        let Some(change) = change.filter(|_| !was_held && !replica.tiering.hold.is_held()) else {
+        let Some(change) = change.filter(|_| !is_review && tiering.permit(BY_SIZE).is_ok()) else {
             return Ok(false);
         };
         replica
@@ -287,7 +295,7 @@ impl Leader {
             self.needs_full_sweep.set(true);
         }
         if let Err(TieringError::Store(TierError::Full { .. })) = result
-            && !self.replica.tiering.hold.is_held()
+            && self.replica.tiering.permit(Cause::RemoteObjects).is_ok()
         {
             self.make_room(step, &base).await?;
         }
@@ -490,7 +498,7 @@ impl Leader {
             loop {
                 self.replica.tiering.hold.wait_for(false).await;
                 let tiering = &self.replica.tiering;
-                if tiering.hold.confirmed_time(tiering.clock).is_none() {
+                if tiering.permit(Cause::RemoteObjects).is_err() {
                     tokio::time::sleep(tiering.interval).await;
                     continue;
                 }

@@ -10,6 +10,7 @@ use arc_swap::ArcSwap;
 use tokio::time::Instant;
 
 use super::{Tiering, TieringError};
+use crate::deletion_hold::Cause;
 use milena_metadata::Image;
 use milena_metadata::controller::Request;
 use milena_tier::TierError;
@@ -43,7 +44,7 @@ pub async fn delete_topics(tiering: Weak<Tiering>, broker: BrokerId, image: Arc<
         };
         for (topic_id, at) in &deleted_at {
             if at.elapsed() < tiering.delete_delay
-                || tiering.hold.is_held()
+                || tiering.permit(Cause::RemoteObjects).is_err()
                 || !is_responsible(&image.load(), broker, topic_id)
             {
                 continue;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::markers::{MarkerParts, Markers};
 use crate::coordinator::quota::EntryQuota;
 use crate::coordinator::shard_metadata::ShardMetadata;
-use crate::deletion_hold::DeletionHold;
+use crate::deletion_hold::{Cause, DeletionHold, Permit};
 use crate::partition::host::PartitionRouter;
 use crate::partition::settings::SettingsSource;
 use crate::runtime::clock::Clock;
@@ -53,6 +53,12 @@ pub struct TransactionContext {
 }
 
 impl TransactionContext {
+    /// Returns the time by which transactional ids expire, unless that must wait.
+    pub(super) fn expiry_time(&self) -> Option<Timestamp> {
+        let permit = self.settings.hold.permit(Cause::IdleState, self.clock);
+        permit.ok().map(Permit::time)
+    }
+
     pub(super) fn new(settings: TransactionSettings, markers: MarkerParts) -> TransactionContext {
         TransactionContext {
             clock: markers.clock,

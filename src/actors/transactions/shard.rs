@@ -499,12 +499,7 @@ impl Actor for TransactionShardActor {
         });
         let expiration = settings.expiration;
         ctx.run_interval(settings.expiry_interval, move |shard, ctx| {
-            if let Some(now) = shard
-                .context
-                .settings
-                .hold
-                .confirmed_time(shard.context.clock)
-            {
+            if let Some(now) = shard.context.expiry_time() {
                 shard.sweep(ctx, |entry, id| entry.expire(id, now, expiration));
             }
             shard.expire_compact(ctx);

@@ -353,7 +353,7 @@ fn start_directory(
         let disk = Arc::clone(&disk);
         threads.run_unwatched(move || {
             for path in deleted {
-                if let Err(error) = disk.remove_dir_all(&path) {
+                if let Err(error) = log_dir::remove_renamed(&*disk, &path) {
                     log::warn!("could not remove the directory of a deleted partition: {error}");
                 }
             }

@@ -68,6 +68,7 @@ pub(super) fn start(
         image: Arc::clone(image),
         router: router.clone(),
         dirs: Arc::clone(&disks.log_dirs),
+        clock: parts.clock,
         network: Arc::clone(&parts.network),
         random: Arc::clone(&parts.random),
         timeout: parts.timeout,

@@ -8,6 +8,7 @@ use arc_swap::ArcSwap;
 use super::Environment;
 use super::disks::Disks;
 use super::quorum::Quorum;
+use milena_actors::deletion_hold::Cause;
 use milena_actors::partition::opener::PartitionOpener;
 use milena_actors::runtime::clock::Clock;
 use milena_actors::tiering::{Tiering, TieringParts, delete_topics};
@@ -27,7 +28,7 @@ pub(super) fn create(
     if let Some(tier) = disks.tier.get() {
         let hold = disks.hold.clone();
         tier.hold_deletion_while(Box::new(move || {
-            hold.is_held() || hold.confirmed_time(clock).is_none()
+            hold.permit(Cause::RemoteObjects, clock).is_err()
         }));
     }
     let image = Arc::clone(image);

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use super::running::Running;
 use milena_actors::control_plane::ControllerRequest;
+use milena_actors::deletion_hold::Cause;
 use milena_actors::runtime::clock::Clock;
 use milena_config::ServerConfig;
 use milena_metadata::EffectiveConfig;
@@ -34,9 +35,10 @@ pub(super) fn begin(running: &Running, config: &ServerConfig, clock: Clock) {
                 () = shutdown.begun() => return,
                 () = tokio::time::sleep(interval) => {}
             }
-            let Some(now) = hold.confirmed_time(clock).map(|it| it.0) else {
+            let Ok(permit) = hold.permit(Cause::IdleState, clock) else {
                 continue;
             };
+            let now = permit.time().0;
             let ids: Vec<String> = image
                 .load()
                 .security

@@ -242,7 +242,7 @@ async fn a_follower_resumes_after_a_truncation() {
 async fn a_truncation_completes_after_the_recovery_point_is_checkpointed() {
     tokio::time::pause();
     let fixture = follower(memory(), &[("flush.messages", "1")]).await;
-    let taken = replicate(&fixture, 1, sent(0, &["a", "b", "c"]), 3);
+    let taken = replicate(&fixture, 1, sent(0, &["a", "b", "c"]), 1);
     fixture.work_all().await;
     assert_eq!(end(taken).await, Ok(3));
     fixture.dir.logs.write_checkpoints(false).unwrap();
@@ -380,4 +380,18 @@ async fn batches_that_were_fetched_before_a_truncation_leave_no_gap() {
     let why = "the batches were fetched from offset 3, but the log now ends at 1";
     assert_eq!(end(late).await, Err(why.to_owned()));
     assert_eq!(view(&fixture).await.log.log_end_offset(), Offset(1));
+}
+
+#[actix::test]
+async fn a_replica_goes_offline_rather_than_truncate_what_its_own_leader_has_committed() {
+    tokio::time::pause();
+    let fixture = follower(memory(), &[]).await;
+    let _taken = replicate(&fixture, 1, sent(0, &["a", "b", "c"]), 2);
+    fixture.work_all().await;
+    let cut = truncate(&fixture, 1, Truncation::To(Offset(1)));
+    fixture.work_all().await;
+    assert_eq!(end(cut).await, Err("gone".to_owned()));
+    let (_, log) = &fixture.dir.logs.list()[0];
+    assert!(log.gauges.has_failed());
+    assert_eq!(log.reader.log_end_offset(), Offset(3));
 }

@@ -182,12 +182,7 @@ impl TransactionShardActor {
         if self.compact.is_expiring || !self.log.is_serving() {
             return;
         }
-        let Some(now) = self
-            .context
-            .settings
-            .hold
-            .confirmed_time(self.context.clock)
-        else {
+        let Some(now) = self.context.expiry_time() else {
             return;
         };
         let expired = self.oldest_expired(now);

@@ -11,6 +11,7 @@ use crate::mirrors::{MirrorPartition, is_seamless};
 use crate::recovery::epoch_beyond;
 use crate::topic_policy::is_protected;
 use crate::{MetadataRecord, PartitionImage, Refusal, TopicImage, deletion_hold};
+use milena_replication::deletion::{Cause, NodeFacts, decide};
 use milena_wire::model::mirror::{Failure, PartitionState, Realignment, TopicMode};
 use milena_wire::model::{BrokerId, LeaderEpoch, Offset, RemoteLog, Timestamp, TopicId};
 
@@ -163,9 +164,14 @@ impl Planner<'_, '_> {
         let Some((topic, partition)) = image.topic_by_id(&key.0).zip(self.partition_at(key)) else {
             return false;
         };
-        let is_held = deletion_hold::stored(image) == Some(true);
+        let is_protected = is_protected(image, &topic.name);
+        let facts = NodeFacts {
+            is_held: deletion_hold::stored(image) == Some(true),
+            is_clock_confirmed: false,
+            wall: now,
+        };
         let restarts = match (failure, partition.first_copy_restarts) {
-            _ if is_held || is_protected(image, &topic.name) => return false,
+            _ if decide(Cause::SourceStart { is_protected }, facts).is_err() => return false,
             (Failure::RecordsDeleted { .. }, Some(restarts)) => restarts,
             (Failure::TombstonesMissed { .. }, Some(restarts @ ..FIRST_COPY_RESTARTS_MAX)) => {
                 restarts + 1

@@ -9,21 +9,20 @@ use std::time::Duration;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use tokio::time::{Instant, sleep};
 
-use super::findings::{Finding, Findings, Report, unchecked};
-use milena_actors::deletion_hold::DeletionHold;
+use super::findings::{self, Findings, Report, unchecked};
+use milena_actors::deletion_hold::{Cause, DeletionHold, NodeFacts, starts_after_hold};
 use milena_actors::log_dir::assignment::LogDirs;
 use milena_actors::log_dir::open_logs::OpenLog;
 use milena_actors::runtime::clock::Clock;
-use milena_metadata::deletion_hold::{HOLD, stored};
+use milena_metadata::deletion_hold::{Finding, HOLD, stored};
+use milena_metadata::internal_topics::is_owned_by_registry;
 use milena_metadata::topic_policy::is_protected;
-use milena_metadata::{
-    ConfigResource, Image, PartitionImage, ResourceKind, internal_topics, is_tiered,
-};
+use milena_metadata::{ConfigResource, Image, PartitionImage, ResourceKind, is_tiered};
 use milena_storage::StorageError;
 use milena_telemetry::problems::Problems;
 use milena_tier::{Random, Tier, TierError};
 use milena_wire::model::health::{Kind, Problem, Severity};
-use milena_wire::model::{BrokerId, Timestamp, TopicId, TopicPartition};
+use milena_wire::model::{BrokerId, TopicId, TopicPartition, is_internal};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The logs receive their settings shortly after the image is published.
@@ -124,7 +123,8 @@ impl Review {
                 let reviewed = reviewed.load_full();
                 reviewed.is_none_or(|it| !has_same_findings(&it, &current.load()))
             });
-            let problem = || Finding::Unchecked.problem(&["the current topics and settings"]);
+            let problem =
+                || findings::problem(Finding::Unchecked, &["the current topics and settings"]);
             Vec::from_iter(is_outdated.then(problem))
         });
     }
@@ -143,11 +143,15 @@ impl Review {
             for logs in dir.logs.list().chunks(LOGS_PER_JOB) {
                 let logs = logs.to_vec();
                 let image = Arc::clone(&image);
-                let now = self.clock.wall();
+                // The round must not depend on a hold that is lifted and set again meanwhile.
+                let facts = NodeFacts {
+                    is_held: true,
+                    ..self.hold.facts(self.clock)
+                };
                 let check = move || {
                     let found = logs.iter().filter_map(|(name, log)| {
                         Some((
-                            check_log(&image, node, name, log, now)?,
+                            check_log(&image, node, name, log, facts)?,
                             name.topic.to_string(),
                         ))
                     });
@@ -222,13 +226,23 @@ fn check_log(
     node: BrokerId,
     name: &TopicPartition,
     log: &OpenLog,
-    now: Timestamp,
+    facts: NodeFacts,
 ) -> Option<Finding> {
-    let is_mirrored = follows_source(image, node, name);
+    let starts = |cause| starts_after_hold(cause, facts);
+    let is_protected = is_protected(image, &name.topic);
+    let is_mirrored =
+        leads_mirror(image, node, name) && starts(Cause::SourceStart { is_protected });
     if is_mirrored && log.gauges.is_behind_source_start() {
         return Some(Finding::SourceDeletion);
     }
-    let mut is_due = log.reader.exceeds_retention(&log.config, now).ok();
+    // Any replica can be the leader by then, and every gap is checked in the end.
+    let leads = true;
+    let has_limits = starts(Cause::Size { leads }) || starts(Cause::Age { leads });
+    let compaction = Cause::Compaction {
+        is_internal: is_internal(&name.topic),
+        has_unchecked_gaps: false,
+    };
+    let mut is_due = log.reader.exceeds_retention(&log.config, facts.wall).ok();
     if is_tiered(image, &name.topic) {
         if image.topic(&name.topic)?.partition(name.partition)?.leader != node {
             return None;
@@ -238,9 +252,10 @@ fn check_log(
             .zip(log.gauges.is_tier_retention_due())
             .map(|(local, whole)| local || whole);
     }
+    // The policy of the registry's topic is fixed, so it needs no decision.
     let is_compacted =
-        log.config.compacts && internal_topics::names(image).all(|it| it != &*name.topic);
-    match is_due {
+        log.config.compacts && starts(compaction) && !is_owned_by_registry(image, &name.topic);
+    match is_due.map(|is_due| is_due && has_limits) {
         None => Some(Finding::Unchecked),
         Some(true) => Some(Finding::Retention),
         Some(false) if is_mirrored => Some(Finding::Mirrored),
@@ -248,14 +263,13 @@ fn check_log(
     }
 }
 
-/// Whether this node leads a mirror partition that adopts the log start offset of its source.
-fn follows_source(image: &Image, node: BrokerId, name: &TopicPartition) -> bool {
+/// Whether this node leads a mirror partition.
+fn leads_mirror(image: &Image, node: BrokerId, name: &TopicPartition) -> bool {
     image.topic(&name.topic).is_some_and(|topic| {
         image.is_mirrored(&topic.id)
             && topic
                 .partition(name.partition)
                 .is_some_and(|it| it.leader == node)
-            && !is_protected(image, &name.topic)
     })
 }
 

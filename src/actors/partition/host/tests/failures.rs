@@ -220,6 +220,7 @@ async fn a_panic_affects_only_its_partition_and_fails_requests_immediately() {
     fixture.ask(3, PanicInThePartition);
     fixture.settle().await;
     assert_eq!(fixture.panics.load(Ordering::Relaxed), 3);
+    assert_eq!(fixture.dir.device.metrics().partitions_offline.get(), 3);
     for id in 1..=3 {
         assert_eq!(fixture.write(id, "b").await, Err("gone".to_owned()), "{id}");
     }
