@@ -20,7 +20,8 @@ pub struct RecoveryInput {
     pub clean_shutdown: bool,
     /// The topic id to write to `partition.metadata` when the directory is created.
     pub topic_id: Option<TopicId>,
-    /// A random seed for the jitter of segment rolls.
+    /// A random seed for the jitter of segment rolls and for journal ids. It must differ from that of an
+    /// earlier log of this name, whose entries can still be in the journal.
     pub random: u64,
 }
 

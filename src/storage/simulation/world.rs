@@ -601,6 +601,8 @@ impl World {
         let config = || Arc::clone(&self.config);
         let mut input = RecoveryInput {
             topic_id: Some(partition.topic_id),
+            // As in the broker, a recreated topic gets other journal ids.
+            random: u64::from(partition.topic_id.0[0]) - 1,
             ..RecoveryInput::unknown()
         };
         if !disk.exists(&partition.path)? {

@@ -17,7 +17,6 @@ use crate::mover::switch::{DescribeCopy, NotSwitched, Switch};
 use crate::runtime::disk_threads::{DiskThreads, ManualJobs};
 use milena_metadata::balance::DiskUsage;
 use milena_replication::data_loss::OtherReplicas;
-use milena_storage::checkpoint::{LOG_START_CHECKPOINT, read_offsets};
 use milena_storage::disk::{Disk, MemoryDisk};
 use milena_storage::log_dir::KnownDirectories;
 use milena_storage::log_dir::truncated::TruncatedRetention;
@@ -170,9 +169,10 @@ async fn records_deleted_during_the_switch_stay_deleted_in_the_destination() {
     let (reply, ()) = tokio::join!(moving.fixture.delete_records(1, 1), moving.work_all());
     assert!(matches!(reply, Some(Ok(Offset(1)))));
     assert!(switched.await.unwrap().unwrap().is_ok());
-    let path = Path::new(OTHER).join(LOG_START_CHECKPOINT);
-    let starts = read_offsets(moving.fixture.disk.as_ref(), &path).unwrap();
-    assert_eq!(starts.get(&moving.name), Some(&Offset(1)));
+    let after_crash = StoredReplicas::read(moving.fixture.disk.as_ref(), Path::new(OTHER), false);
+    let topic_id = moving.to.logs.open_log(&moving.name).unwrap().topic_id;
+    let stored = after_crash.unwrap().find(&moving.name, topic_id);
+    assert_eq!(stored.offsets().log_start, Offset(1));
 }
 
 #[actix::test]
