@@ -15,6 +15,7 @@ mod cleaner;
 pub mod closed_logs;
 pub mod disk;
 mod error;
+mod flush_guard;
 mod index_file;
 #[doc(hidden)]
 pub mod journal;

@@ -70,6 +70,7 @@ pub use timestamps::TimestampedOffset;
 use milena_wire::model::{LeaderEpoch, Offset, Timestamp, TopicId};
 
 use super::disk::Disk;
+use super::flush_guard::FlushGuard;
 use super::journal::Link;
 use super::leader_epochs::LEADER_EPOCH_CHECKPOINT;
 use super::producer_state::{ProducerShare, ProducerStates};
@@ -155,6 +156,7 @@ pub struct Log {
     unflushed_files: Vec<Box<str>>,
     /// The work of the flush job in flight.
     in_flight: Option<InFlightFlush>,
+    flush_guard: FlushGuard,
     /// The number of flush jobs created.
     flush_jobs: u64,
     /// Set while the directory's journal may have entries of this log. Records below the recovery
@@ -299,6 +301,7 @@ impl Log {
             directory_dirty: !input.clean_shutdown,
             unflushed_files,
             in_flight: None,
+            flush_guard: FlushGuard::default(),
             flush_jobs: 0,
             journal: None,
             untouched_since: None,

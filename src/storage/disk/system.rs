@@ -258,7 +258,8 @@ struct SystemFile {
     path: PathBuf,
     recent_writes: RecentWrites,
     inode: OnceLock<Option<(u64, u64)>>,
-    /// Whether the attribute was set since the last flush. fdatasync(2) need not write it.
+    /// Whether the attribute may have been set since the last flush, also through an earlier handle.
+    /// fdatasync(2) need not write it.
     has_new_attribute: AtomicBool,
 }
 
@@ -277,7 +278,7 @@ impl SystemFile {
             path: path.to_owned(),
             recent_writes: RecentWrites::default(),
             inode: OnceLock::new(),
-            has_new_attribute: AtomicBool::new(false),
+            has_new_attribute: AtomicBool::new(true),
         })
     }
 

@@ -1,13 +1,10 @@
 //! The identity of a log in the journal, which the log, its flush jobs and the journal share.
-//!
-//! Invariant: once a flush of the log has failed, every later one fails too. The system reports a
-//! lost write only once, and the journal must not discard the last copy of it.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 
 use crate::StorageError;
 use crate::disk::Disk;
+use crate::flush_guard::FlushGuard;
 use crate::own_file::OwnFile;
 use crate::segment::names::{FileKind, FileName};
 use milena_wire::codec::digest;
@@ -20,20 +17,19 @@ pub(crate) struct Link {
     directory: PathBuf,
     /// The last component of `directory`.
     name: Box<str>,
-    /// Locked during a flush, so that its outcome is known before another flush counts.
-    has_failed: Mutex<bool>,
+    guard: FlushGuard,
 }
 
 impl Link {
     /// Derives an id that differs from those of other logs even if `random` does not. Returns
     /// `None` if the directory's name does not fit into an entry.
-    pub(crate) fn new(random: u64, directory: &Path) -> Option<Link> {
+    pub(crate) fn new(random: u64, directory: &Path, guard: FlushGuard) -> Option<Link> {
         let name = directory.file_name()?.to_str()?;
         (name.len() <= usize::from(u8::MAX)).then(|| Link {
             id: random ^ digest(name.as_bytes()),
             directory: directory.to_owned(),
             name: name.into(),
-            has_failed: Mutex::new(false),
+            guard,
         })
     }
 
@@ -55,19 +51,11 @@ impl Link {
     }
 
     /// Runs a flush of the log's files.
-    pub(crate) fn flush(
+    pub(super) fn flush(
         &self,
         flush: impl FnOnce() -> Result<(), StorageError>,
     ) -> Result<(), StorageError> {
-        let mut has_failed = self
-            .has_failed
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
-        if *has_failed {
-            let path = self.directory.clone();
-            return Err(StorageError::Poisoned { path });
-        }
-        flush().inspect_err(|_| *has_failed = true)
+        self.guard.run(&self.directory, flush)
     }
 
     /// Records the outcome of a flush of the whole file system. Fails if that has succeeded, but an
@@ -76,10 +64,7 @@ impl Link {
         if is_flushed {
             return self.flush(|| Ok(()));
         }
-        *self
-            .has_failed
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner) = true;
+        self.guard.fail();
         Ok(())
     }
 }

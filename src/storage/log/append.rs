@@ -321,11 +321,7 @@ impl Log {
             return log.truncate(size);
         }
         self.was_cut_short = true;
-        let cut = || cut_durably(log, size, length);
-        match &self.journal {
-            Some(link) => link.flush(cut),
-            None => cut(),
-        }
+        (self.flush_guard).run(log.path(), || cut_durably(log, size, length))
     }
 
     /// Makes a written batch visible to readers and updates the indexes and producer state.

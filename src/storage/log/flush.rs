@@ -117,6 +117,7 @@ impl Log {
             disk: Arc::clone(&self.shared.disk),
             files,
             directories,
+            guard: self.flush_guard.clone(),
             link: self.journal.clone(),
             tail,
             done: Flushed {

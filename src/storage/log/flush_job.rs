@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use crate::StorageError;
 use crate::disk::{Disk, DiskFile};
+use crate::flush_guard::FlushGuard;
 use crate::journal::Link;
 use milena_wire::model::Offset;
 
@@ -14,6 +15,7 @@ pub struct FlushJob {
     pub(super) disk: Arc<dyn Disk>,
     pub(super) files: Vec<Arc<dyn DiskFile>>,
     pub(super) directories: Vec<PathBuf>,
+    pub(super) guard: FlushGuard,
     pub(super) link: Option<Arc<Link>>,
     /// Set if a copy of this range of the only file can replace the flush.
     pub(super) tail: Option<TailRange>,
@@ -94,10 +96,8 @@ impl FlushJob {
     /// # Errors
     /// Fails on an I/O error, after which the on-disk state is unknown.
     pub fn run(&self) -> Result<Flushed, StorageError> {
-        let flush = || self.files.iter().try_for_each(|file| file.sync_data());
-        match &self.link {
-            Some(link) => link.flush(flush)?,
-            None => flush()?,
+        for file in &self.files {
+            self.guard.run(file.path(), || file.sync_data())?;
         }
         for directory in &self.directories {
             self.disk.sync_dir(directory)?;

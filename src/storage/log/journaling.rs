@@ -24,7 +24,7 @@ impl Log {
             return;
         }
         self.random = SplitMix64::new(self.random).next_u64();
-        let Some(link) = Link::new(self.random, self.directory()) else {
+        let Some(link) = Link::new(self.random, self.directory(), self.flush_guard.clone()) else {
             return;
         };
         let path = OwnFile::JournalId.path(self.directory());

@@ -41,7 +41,7 @@ impl Log {
         // The range is unreadable, and the batches are valid and fill it exactly, so no intact byte
         // changes.
         file.write_at(&[IoSlice::new(batches)], damage.position)?;
-        file.sync_data()?;
+        self.flush_guard.run(&path, || file.sync_data())?;
         Ok(true)
     }
 }

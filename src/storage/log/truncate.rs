@@ -269,9 +269,11 @@ impl Log {
         }
         // Otherwise a power loss could restore the truncated bytes over the new leader's data, or
         // their index entries, which recovery trusts below the recovery point.
-        index.sync_data()?;
-        times.sync_data()?;
-        cut_durably(&*log, position, segment.size)
+        self.flush_guard.run(log.path(), || {
+            index.sync_data()?;
+            times.sync_data()?;
+            cut_durably(&*log, position, segment.size)
+        })
     }
 
     /// Returns a segment's largest timestamp, given the last entry of its time index. Recovery reads

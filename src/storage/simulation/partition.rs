@@ -4,6 +4,7 @@
 //! the model holds the log's required content or, after a crash during the operation, its possible
 //! content.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -50,6 +51,8 @@ pub(super) struct TestLog {
     pub(super) ended: CrashKind,
     /// A counter that makes every record unique.
     records: u64,
+    /// The producers that have begun their sequence, with the epoch in which they did.
+    begun: BTreeSet<(i64, ProducerEpoch)>,
 }
 
 /// The parameters of a generated batch.
@@ -85,6 +88,7 @@ impl TestLog {
             held: Vec::new(),
             ended: CrashKind::Kill,
             records: 0,
+            begun: BTreeSet::new(),
         }
     }
 
@@ -114,6 +118,7 @@ impl TestLog {
                 Flaw::NewEpoch => ProducerEpoch(producer_epoch(known).0 + 1),
                 _ => producer_epoch(known),
             };
+            self.begun.insert((spec.producer, epoch));
             builder = builder.producer(ProducerId(spec.producer), epoch, sequence);
         }
         if spec.producer >= TRANSACTIONAL {
@@ -180,8 +185,17 @@ impl TestLog {
             }
             _ => {}
         }
+        // Like a client, a producer whose batches were deleted does not repeat its sequence numbers in
+        // the same epoch. A truncation can make the log remember them.
+        let would_repeat = last == -1
+            && self.model.start > 0
+            && (self.begun).contains(&(spec.producer, producer_epoch(known.as_ref())));
         let plain = BatchSpec {
-            flaw: Flaw::Valid,
+            flaw: if would_repeat {
+                Flaw::NewEpoch
+            } else {
+                Flaw::Valid
+            },
             ..*spec
         };
         (

@@ -19,7 +19,7 @@ pub(super) struct SeededFile {
     run: u64,
     inode: Inode,
     path: PathBuf,
-    /// Whether the attribute was set through this handle since its last flush.
+    /// Whether the next flush includes the attribute, by the rule of the system's files.
     has_new_attribute: AtomicBool,
 }
 
@@ -33,7 +33,7 @@ impl SeededFile {
             run,
             inode,
             path: path.to_owned(),
-            has_new_attribute: AtomicBool::new(false),
+            has_new_attribute: AtomicBool::new(true),
         }
     }
 

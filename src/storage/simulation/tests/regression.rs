@@ -6,6 +6,7 @@ use crate::simulation::run;
 use crate::simulation::script::Flaw::Valid;
 use crate::simulation::script::{
     CrashKind::*, LogSettings, Script, Step, Step::*, script, script_with_any_journal,
+    script_with_any_recreation,
 };
 use crate::simulation::world::InjectedBug;
 
@@ -337,4 +338,29 @@ fn batches_that_a_full_disk_rejected_do_not_return_after_a_power_loss() {
 fn a_truncation_after_a_failed_flush_by_the_journal_takes_the_log_offline() {
     let script = script_with_any_journal(846_573_089_979);
     assert_eq!(run(&script, InjectedBug::Nothing), Ok(()));
+}
+
+fn assert_seed_passes(seed: u64) {
+    let script = script_with_any_recreation(seed);
+    assert_eq!(run(&script, InjectedBug::Nothing), Ok(()));
+}
+
+#[test]
+fn the_checksum_of_an_epoch_checkpoint_is_flushed_through_another_handle() {
+    assert_seed_passes(284_809_194_850);
+}
+
+#[test]
+fn the_checksum_of_a_transaction_index_is_flushed_through_another_handle() {
+    assert_seed_passes(284_809_181_030);
+}
+
+#[test]
+fn a_flush_in_flight_fails_after_the_removal_of_a_partial_write_has_failed() {
+    assert_seed_passes(284_809_216_714);
+}
+
+#[test]
+fn a_producer_whose_batches_were_deleted_continues_after_a_truncation() {
+    assert_seed_passes(284_809_202_533);
 }
