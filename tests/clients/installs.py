@@ -41,7 +41,8 @@ CORE = ["librdkafka", "java", "durability", "failover", "transactions"]
 # Suites that need a cluster, and suites that talk to a single broker regardless of leadership.
 FOR_CLUSTERS = ["health", "dashboard", "lag-cluster", "failover", "rolling", "membership", "controllers", "share-cluster", "random-requests-cluster"]
 FOR_ONE_BROKER = ["lag", "problems", "unattended", "operations", "ephemeral", "dual-stack", "recovery", "runbooks", "ask", "waits", "importing", "mirrors", "sasl", "tls", "logins", "commands", "console", "tiering",
-                  "tier-stores", "cloud-identities", "tier-recovery", "hold", "healing", "slowness", "access", "console-access", "registry", "random-requests"]
+                  "tier-stores", "cloud-identities", "tier-recovery", "hold", "healing", "slowness", "access", "console-access", "registry", "random-requests",
+                  "rollback"]
 # Checks that assume a single broker, by suite. They are skipped on a cluster.
 CHECKS_FOR_ONE_BROKER = {
     "kcat": ["metadata of the cluster lists this broker as controller"],
@@ -449,6 +450,11 @@ def connect():
 
 def upgrade() -> tuple[list[str], dict[str, str]]:
     return [python(), str(SUITES_DIR / "upgrade.py")], {"PREVIOUS_BIN": str(releases.previous_binary())}
+
+
+def rollback() -> tuple[list[str], dict[str, str]]:
+    command, environment = with_volumes("rollback.py")
+    return command, {**environment, "PREVIOUS_BIN": str(releases.previous_binary())}
 
 
 # The longest suites come first, so that concurrent runs end together.

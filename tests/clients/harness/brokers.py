@@ -250,6 +250,8 @@ class Node(Broker):
 
     stop_seconds = 60
     has_own_session = False
+    # Another release than the one under test.
+    binary: pathlib.Path | None = None
 
     def __init__(self, cluster: str, number: int, roles: str) -> None:
         self.name = f"node {number}"
@@ -269,7 +271,7 @@ class Node(Broker):
             "controller.listener.names": "CONTROLLER", "milena.http.listener": "", "milena.console.listener": "", **settings})
 
     def command(self) -> Sequence[object]:
-        return [milena_binary(), self.config]
+        return [self.binary or milena_binary(), self.config]
 
     def is_ready(self) -> bool:
         return "is ready" in self.output()
