@@ -34,6 +34,7 @@ use super::StorageError;
 use super::checked_file::restore_bit;
 use super::leader_epochs::{LEADER_EPOCH_CHECKPOINT, LeaderEpochs};
 use super::producer_state::ProducerStates;
+use super::segment::names::{FileKind, FileName};
 use super::segment_times;
 
 /// Recovers the log in a directory. A missing directory yields an empty log.
@@ -98,6 +99,13 @@ pub(crate) fn recover(
     };
     let (producers, replayed) = producers::load_producers(context, &mut range, now)?;
     recovered.unflushed_files = range.rewritten;
+    if let Some(active) = recovered.segments.last().filter(|_| !input.clean_shutdown) {
+        // This recovery or an interrupted one may have removed the entries of lost batches. They must
+        // not return once the recovery point has passed the batches that take their place.
+        let names = [FileKind::OffsetIndex, FileKind::TimeIndex]
+            .map(|kind| FileName::live(active.base_offset, kind).to_string().into());
+        recovered.unflushed_files.extend(names);
+    }
     recovered.producers = producers;
     // A recovery that was interrupted may have set files aside too. An empty log has no flush that
     // would make that durable before its recovery point is checkpointed.

@@ -364,3 +364,8 @@ fn a_flush_in_flight_fails_after_the_removal_of_a_partial_write_has_failed() {
 fn a_producer_whose_batches_were_deleted_continues_after_a_truncation() {
     assert_seed_passes(284_809_202_533);
 }
+
+#[test]
+fn index_entries_of_lost_batches_do_not_return_after_a_second_power_loss() {
+    assert_seed_passes(568_800_339_356);
+}
