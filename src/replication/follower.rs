@@ -47,20 +47,6 @@ pub fn truncation_offset(
     }
 }
 
-/// Whether the leader of `epoch` may make a follower truncate at `offset`. The follower has the
-/// `committed` offsets, of which the last was written in `last_epoch`.
-///
-/// A leader loses no record during its epoch. Only a later one can lack committed records: after an
-/// unclean election, a recovery of the metadata, or a mirror's return to its source.
-pub fn may_truncate(
-    offset: Offset,
-    committed: Range<Offset>,
-    last_epoch: Option<LeaderEpoch>,
-    epoch: LeaderEpoch,
-) -> bool {
-    offset.max(committed.start) >= committed.end || last_epoch != Some(epoch)
-}
-
 /// The extent of a truncation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Truncation {

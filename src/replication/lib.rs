@@ -21,7 +21,7 @@ pub mod tiering;
 mod transactions;
 pub mod txn_verification;
 
-pub use follower::{Truncation, may_truncate, truncation_offset};
+pub use follower::{Truncation, truncation_offset};
 pub use leader::diverging_epoch;
 pub use messages::{
     Acks, AppendRefusal, Assignment, Effect, FetchRefusal, FollowerFetch, IsrChange, Leadership,

@@ -1,9 +1,8 @@
 //! Truncates a follower's log to match its leader, and first saves the removed records.
 //!
 //! Runs on a disk thread. A replica learns late which records are committed, and after a restart it
-//! knows only its last checkpoint, so it saves all of them. Invariants: records below the high
-//! watermark are truncated only for a leader of a later epoch, and not until they are saved, unless
-//! `milena.truncated.retention.ms` is 0.
+//! knows only its last checkpoint, so it saves all of them. Invariant: records below the high
+//! watermark are not truncated until they are saved, unless `milena.truncated.retention.ms` is 0.
 
 use std::sync::Arc;
 
@@ -12,7 +11,7 @@ use super::gauges::PartitionGauges;
 use super::partition_of;
 use crate::deletion_hold::Cause;
 use crate::runtime::clock::Clock;
-use milena_replication::{Truncation, may_truncate};
+use milena_replication::Truncation;
 use milena_storage::log_dir::truncated::Truncated;
 use milena_storage::{DeletedFiles, Log, StorageError};
 use milena_wire::model::{LeaderEpoch, Offset};
@@ -54,22 +53,21 @@ impl Truncator {
     }
 
     /// Removes the records from `offset` on, which the leader lacks.
+    ///
+    /// They can be committed, even in the leader's own epoch, because a restore of older metadata
+    /// reuses epochs. A replica that refused would later look as if it had the leader's records.
     fn truncate(&self, log: &mut Log, offset: Offset) -> Result<Vec<DeletedFiles>, StorageError> {
-        let committed =
-            log.log_start_offset()..self.gauges.high_watermark().min(log.log_end_offset());
-        let last_epoch = log.reader().epoch_for(committed.end + -1);
-        assert!(
-            may_truncate(offset, committed.clone(), last_epoch, self.epoch),
-            "the leader of epoch {} would truncate {} at {offset}, although the records up to {} were committed in that epoch",
-            self.epoch,
-            log.directory().display(),
-            committed.end
-        );
         // Otherwise every retry on a full disk would save the records again.
         log.prepare_truncation(offset)?;
-        let is_committed = offset.max(committed.start) < committed.end;
-        if let Some(records) = self.describe(log, offset, is_committed) {
-            save(log, &self.device, offset, records)?;
+        let committed_end = self.gauges.high_watermark().min(log.log_end_offset());
+        let is_committed = offset.max(log.log_start_offset()) < committed_end;
+        match self.describe(log, offset, is_committed) {
+            Some(records) => save(log, &self.device, offset, records)?,
+            None => assert!(
+                !is_committed || self.device.truncated_retention().ms <= 0,
+                "committed records of {} would be truncated without a copy",
+                log.directory().display()
+            ),
         }
         log.truncate_to(offset, self.clock.wall())
     }

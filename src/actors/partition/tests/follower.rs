@@ -1,5 +1,6 @@
 //! Tests of a follower's appends and truncations.
 
+use milena_storage::log_dir::truncated;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -242,7 +243,7 @@ async fn a_follower_resumes_after_a_truncation() {
 async fn a_truncation_completes_after_the_recovery_point_is_checkpointed() {
     tokio::time::pause();
     let fixture = follower(memory(), &[("flush.messages", "1")]).await;
-    let taken = replicate(&fixture, 1, sent(0, &["a", "b", "c"]), 1);
+    let taken = replicate(&fixture, 1, sent(0, &["a", "b", "c"]), 3);
     fixture.work_all().await;
     assert_eq!(end(taken).await, Ok(3));
     fixture.dir.logs.write_checkpoints(false).unwrap();
@@ -383,15 +384,19 @@ async fn batches_that_were_fetched_before_a_truncation_leave_no_gap() {
 }
 
 #[actix::test]
-async fn a_replica_goes_offline_rather_than_truncate_what_its_own_leader_has_committed() {
+async fn a_replica_follows_a_restored_leader_that_reuses_its_epoch_and_saves_the_committed_records()
+{
     tokio::time::pause();
     let fixture = follower(memory(), &[]).await;
     let _taken = replicate(&fixture, 1, sent(0, &["a", "b", "c"]), 2);
     fixture.work_all().await;
     let cut = truncate(&fixture, 1, Truncation::To(Offset(1)));
     fixture.work_all().await;
-    assert_eq!(end(cut).await, Err("gone".to_owned()));
-    let (_, log) = &fixture.dir.logs.list()[0];
-    assert!(log.gauges.has_failed());
-    assert_eq!(log.reader.log_end_offset(), Offset(3));
+    assert_eq!(end(cut).await, Ok(1));
+    let device = &fixture.dir.device;
+    let saved = truncated::list(device.disk().as_ref(), device.path()).unwrap();
+    let saved = saved
+        .iter()
+        .map(|copy| (copy.offsets.clone(), copy.is_committed));
+    assert_eq!(Vec::from_iter(saved), [(Offset(1)..Offset(3), true)]);
 }
