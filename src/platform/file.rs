@@ -69,16 +69,17 @@ pub fn preallocate(file: &File, position: u64, length: u64) -> io::Result<()> {
     Err(io::ErrorKind::Unsupported.into())
 }
 
-/// Returns whether [`sync_file_system`] exists and reports errors. Linux has reported those of
-/// write-back since 5.8, and those of the file system's own log since 5.17.
+/// Returns whether [`sync_file_system`] exists and reports write-back errors, as it does since
+/// Linux 5.8.
 pub fn can_sync_file_system() -> bool {
-    crate::is_linux_from(5, 17)
+    crate::is_linux_from(5, 8)
 }
 
 /// Returns whether `file` is on a file system that is known to honour [`sync_file_system`].
 ///
 /// Others can report a success without having flushed anything. Plain FUSE never receives the call,
-/// older ZFS ignores a suspended pool, and overlayfs can be on top of either.
+/// older ZFS ignores a suspended pool, and overlayfs can be on top of either. Before Linux 5.17, the
+/// errors of a file system's own log were dropped.
 pub fn honours_sync_file_system(file: BorrowedFd<'_>) -> bool {
     on_linux!({
         const EXT4: u32 = 0xEF53;
@@ -87,7 +88,7 @@ pub fn honours_sync_file_system(file: BorrowedFd<'_>) -> bool {
         const TMPFS: u32 = 0x0102_1994;
         // The type of the field differs between architectures, and the numbers have 32 bits.
         let kind = rustix::fs::fstatfs(file).map(|stats| stats.f_type as u32);
-        matches!(kind, Ok(EXT4 | XFS | BTRFS | TMPFS))
+        crate::is_linux_from(5, 17) && matches!(kind, Ok(EXT4 | XFS | BTRFS | TMPFS))
     });
     false
 }

@@ -72,8 +72,8 @@ pub struct DeviceParts {
 /// The storage and health state that all logs of a directory share.
 pub struct Device {
     parts: DeviceParts,
-    /// Whether the file system can be flushed with one call.
-    can_sync_all: bool,
+    /// Whether the file system is known to honour a flush of all its files.
+    can_trust_sync_all: bool,
     unflushed: Arc<UnflushedBytes>,
     offline: AtomicBool,
     /// Whether the directory is closed to new partitions (KIP-1066).
@@ -110,7 +110,7 @@ impl Device {
         let floor = parts.limits.free_bytes_min;
         let lock = parts.lock.upgrade();
         Device {
-            can_sync_all: lock.is_some_and(|lock| can_sync_all_of(&*parts.disk, &*lock)),
+            can_trust_sync_all: lock.is_some_and(|lock| can_sync_all_of(&*parts.disk, &*lock)),
             space: FreeSpace::new(Arc::clone(&parts.disk), parts.path.clone(), floor),
             needs_space: watch::Sender::new(false),
             parts,
@@ -183,7 +183,7 @@ impl Device {
     /// cannot be flushed as a whole, nothing would ever clear those of idle logs, so only running
     /// flushes count.
     pub fn unflushed_bytes(&self) -> u64 {
-        if self.can_flush_whole() {
+        if self.can_sweep() {
             self.unflushed.total()
         } else {
             self.unflushed.in_flight()
@@ -218,7 +218,7 @@ impl Device {
     /// many.
     pub(super) fn count_written(self: &Arc<Self>, share: &mut DirtyShare, bytes: u64) {
         if self.unflushed.add(share, bytes) > self.parts.limits.unflushed_bytes_max / 2
-            && self.can_flush_whole()
+            && self.can_sweep()
             && let Some(sweep) = self.unflushed.begin_sweep()
         {
             let device = Arc::clone(self);
@@ -335,10 +335,15 @@ impl Device {
         }
     }
 
-    /// Whether the whole directory can be flushed with one call.
-    pub fn can_flush_whole(&self) -> bool {
+    /// Whether [`Self::flush_whole`] can limit the unflushed bytes. No recovery point relies on that.
+    fn can_sweep(&self) -> bool {
         let is_running = self.parts.lock.strong_count() > 0;
-        self.can_sync_all && is_running
+        is_running && self.parts.disk.can_sync_all()
+    }
+
+    /// Whether [`Self::flush_whole`] makes all records durable.
+    pub fn can_flush_whole(&self) -> bool {
+        self.can_sweep() && self.can_trust_sync_all
     }
 
     /// Flushes everything written to this directory. Blocks.
