@@ -25,6 +25,14 @@ pub(super) struct Requests {
     starts: BTreeSet<TopicPartition>,
 }
 
+/// The reason for a request.
+enum Purpose {
+    /// Any start offset or recovery point may have changed.
+    Bounds,
+    /// Records of this log were deleted.
+    Deletion(TopicPartition),
+}
+
 impl OpenLogs {
     /// Writes the checkpoints that changed, or all of them if `force` is set. Blocks.
     ///
@@ -43,7 +51,7 @@ impl OpenLogs {
     /// # Errors
     /// As [`OpenLogs::write_checkpoints`].
     pub async fn checkpoint_bounds(self: &Arc<Self>) -> Result<(), StorageError> {
-        self.request(|requests| requests.all = true).await
+        self.request(Purpose::Bounds).await
     }
 
     /// Makes the log start offset of a partition durable, at a cost that does not depend on the
@@ -55,31 +63,32 @@ impl OpenLogs {
         self: &Arc<Self>,
         name: &TopicPartition,
     ) -> Result<(), StorageError> {
-        self.request(|requests| requests.starts.extend([name.clone()]))
-            .await
+        self.request(Purpose::Deletion(name.clone())).await
     }
 
-    /// Waits for a write that has begun after `add`. The store keeps the changes of a write that has
-    /// failed, so any later one covers them too.
-    async fn request(
-        self: &Arc<Self>,
-        add: impl FnOnce(&mut Requests),
-    ) -> Result<(), StorageError> {
+    /// Waits for a write that has begun after this call. The store keeps the changes of a write that
+    /// has failed, so any later one covers them too.
+    async fn request(self: &Arc<Self>, purpose: Purpose) -> Result<(), StorageError> {
+        let is_deletion = matches!(purpose, Purpose::Deletion(_));
         let earlier = {
             let requests = &mut self.registry().requests;
-            add(requests);
+            match purpose {
+                Purpose::Bounds => requests.all = true,
+                Purpose::Deletion(name) => requests.starts.extend([name]),
+            }
             requests.taken
         };
         let mut completed = self.completed_writes.lock().await;
         if *completed <= earlier {
             let logs = Arc::clone(self);
-            *completed = self.device().run(move || logs.write_requested()).await?;
+            let write = move || logs.write_requested(is_deletion);
+            *completed = self.device().run(write).await?;
         }
         Ok(())
     }
 
     /// Performs the write that the requests wait for, and returns its number. Blocks.
-    fn write_requested(&self) -> Result<u64, StorageError> {
+    fn write_requested(&self, is_deletion: bool) -> Result<u64, StorageError> {
         let mut store = lock(&self.store);
         let (number, all, starts) = {
             let requests = &mut self.registry().requests;
@@ -98,20 +107,20 @@ impl OpenLogs {
             Ok(())
         };
         // The reserve is for deletions, which must be able to free a full disk.
-        if all && starts.is_empty() {
-            write()?;
-        } else {
+        if is_deletion || !starts.is_empty() {
             self.device().space().with_reserve(write)?;
+        } else {
+            write()?;
         }
         Ok(number)
     }
 
     fn write_all(&self, store: &mut ReplicaStore) -> Result<(), StorageError> {
-        self.refuse_if_offline()?;
         {
             let registry = self.registry();
             store.update(registry.open.iter().map(|(name, log)| log.state(name)));
         }
+        self.refuse_if_offline()?;
         store.flush()?;
         self.device().note_checkpoint();
         Ok(())
@@ -123,13 +132,13 @@ impl OpenLogs {
         store: &mut ReplicaStore,
         names: &BTreeSet<TopicPartition>,
     ) -> Result<bool, StorageError> {
-        self.refuse_if_offline()?;
         let states: Vec<ReplicaState<'_>> = {
             let registry = self.registry();
             // A log that has moved away is in the checkpoints of its new directory.
             let state = |name| Some(registry.open.get(name)?.state(name));
             names.iter().filter_map(state).collect()
         };
+        self.refuse_if_offline()?;
         store.flush_starts(&states)
     }
 
@@ -192,7 +201,7 @@ impl OpenLogs {
     }
 
     /// Fails if the directory is offline or gone, so that nothing is written to whatever has replaced
-    /// it.
+    /// it. Call it after reading the registry, which has no logs once the directory is offline.
     fn refuse_if_offline(&self) -> Result<(), StorageError> {
         if self.device().fail_if_gone() {
             Err(self.device().poisoned())
