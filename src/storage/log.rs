@@ -575,7 +575,14 @@ impl Log {
             // A full disk is tolerated here. Short indexes only slow down the next startup.
             let finished = self.finish_active();
             if unless_transient(finished)?.is_none() {
-                self.shared.view().tail.restart(0);
+                let mut view = self.shared.view();
+                // Otherwise the next run would roll the segment without its largest timestamp.
+                if let Some(active) = &mut self.active
+                    && !view.tail.pending_times.is_empty()
+                {
+                    active.last_time_entry = None;
+                }
+                view.tail.restart(0);
             }
             self.write_changed_epochs()?;
             self.write_snapshot()?;

@@ -107,11 +107,9 @@ pub(crate) fn recover(
         recovered.unflushed_files.extend(names);
     }
     recovered.producers = producers;
-    // A recovery that was interrupted may have set files aside too. An empty log has no flush that
-    // would make that durable before its recovery point is checkpointed.
-    let may_have_set_aside = !input.clean_shutdown && recovered.segments.is_empty();
-    if may_have_set_aside || !report.set_aside.is_empty() {
-        // Otherwise a power loss could restore those files next to the segments that replace them.
+    // A recovery that was interrupted may have set files aside too.
+    if taken.has_set_aside && !input.clean_shutdown || !report.set_aside.is_empty() {
+        // Otherwise a power loss could undo its renames after the log has been appended to.
         context.disk.sync_dir(context.directory)?;
     }
     report.batches_replayed = replayed;

@@ -186,10 +186,8 @@ impl TransactionIndex {
         };
         file.write_at(&[IoSlice::new(&bytes)], 0)?;
         file.truncate(bytes.len() as u64)?;
-        file.sync_data()?;
-        // If a power loss takes only this, the index is rebuilt once more.
         Attribute::Checksum.set(&*file, digest(&bytes));
-        Ok(())
+        file.sync_data()
     }
 
     /// Makes the file count as corrupt until it is rebuilt.

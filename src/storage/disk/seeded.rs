@@ -75,6 +75,12 @@ impl SeededDisk {
         lock(&self.0).faults.space_left = bytes;
     }
 
+    /// Returns the space that [`Self::limit_space`] still allows.
+    #[cfg(test)]
+    pub(crate) fn space_left(&self) -> Option<u64> {
+        lock(&self.0).faults.space_left
+    }
+
     /// Makes overwriting need free space, as on btrfs and ZFS.
     pub fn copy_on_write(&self) {
         lock(&self.0).faults.copies_on_write = true;

@@ -102,7 +102,9 @@ impl ExistingIndexes {
     pub(super) fn complete_upto(&self, offset: Offset) -> Option<OffsetEntry> {
         let limit = offset.min(self.times.back()?.offset);
         let above = self.offsets.partition_point(|entry| entry.offset <= limit);
-        self.offsets.get(above.checked_sub(1)?).copied()
+        let entry = *self.offsets.get(above.checked_sub(1)?)?;
+        // After a full disk has emptied the time index, it lacks its earliest entries.
+        (self.times.front()?.offset <= entry.offset).then_some(entry)
     }
 }
 

@@ -46,6 +46,8 @@ pub(super) struct Listing {
     pub(super) strange: Vec<String>,
     /// Whether the `milena-segment-times` file exists.
     pub(super) has_times: bool,
+    /// Whether an earlier recovery has set a segment aside.
+    pub(super) has_set_aside: bool,
 }
 
 impl Listing {
@@ -92,6 +94,8 @@ pub(super) fn take(context: &RecoveryContext<'_>) -> Result<Option<Listing>, Sto
     } else {
         entries
     };
+    let set_aside = strange.extract_if(.., |name| name.ends_with(SET_ASIDE_SUFFIX));
+    let has_set_aside = set_aside.count() > 0;
     let mut has = |file: &str| strange.extract_if(.., |name| name == file).count() > 0;
     let has_times = has(SEGMENT_TIMES_FILE);
     if has(JOURNAL_ID_FILE) {
@@ -139,6 +143,7 @@ pub(super) fn take(context: &RecoveryContext<'_>) -> Result<Option<Listing>, Sto
         snapshots,
         strange,
         has_times,
+        has_set_aside,
     }))
 }
 
@@ -164,12 +169,11 @@ fn list(context: &RecoveryContext<'_>) -> Result<(Listed, Vec<String>), StorageE
     Ok((listed, strange))
 }
 
-/// Returns whether `name` is a metadata file, a leftover temporary file or a set-aside segment.
+/// Returns whether `name` is a metadata file or a leftover temporary file.
 fn is_small_file(name: &str) -> bool {
     let whole = name.strip_suffix(".tmp").unwrap_or(name);
     SMALL_FILES.contains(&whole)
         || ([SEGMENT_TIMES_FILE, JOURNAL_ID_FILE].contains(&whole) && whole != name)
-        || name.ends_with(SET_ASIDE_SUFFIX)
 }
 
 /// A truncation recovers a running log, whose deleted files another thread may be unlinking.

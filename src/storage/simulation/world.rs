@@ -661,6 +661,13 @@ impl World {
             reconcile(&mut partition.model, found, offsets, end)
                 .map_err(|fault| format!("{} after {end:?}: {fault}", partition.name))?;
             log.advance_high_watermark(Offset(partition.model.high_watermark));
+            // A transaction index that recovery had no space for is rebuilt once there is some.
+            if let Some(left) = self.disk.space_left() {
+                self.disk.limit_space(None);
+                without_faults(&self.disk, || log.rebuild_indexes())
+                    .map_err(|error| format!("{}: {error}", partition.name))?;
+                self.disk.limit_space(Some(left));
+            }
         }
         for at in 0..self.partitions.len() {
             let partition = &self.partitions[at];

@@ -229,5 +229,6 @@ fn flush_touches_only_dirty_segments() {
     counting.take();
     log.flush_job().unwrap().run().unwrap();
     let calls = counting.take();
-    assert!(total(&calls) < 16, "{calls:?}");
+    // The first flush after a crash also opens and flushes the two indexes of the active segment.
+    assert!(total(&calls) < 16 + 4, "{calls:?}");
 }

@@ -369,3 +369,28 @@ fn a_producer_whose_batches_were_deleted_continues_after_a_truncation() {
 fn index_entries_of_lost_batches_do_not_return_after_a_second_power_loss() {
     assert_seed_passes(568_800_339_356);
 }
+
+#[test]
+fn a_summary_does_not_hide_the_time_entry_that_a_full_disk_has_rejected() {
+    assert_seed_passes(552_876_889_909);
+}
+
+#[test]
+fn a_time_index_that_has_lost_its_first_entries_does_not_vouch_for_their_batches() {
+    assert_seed_passes(552_876_916_544);
+}
+
+#[test]
+fn an_empty_segment_that_an_interrupted_recovery_has_created_keeps_its_name() {
+    assert_seed_passes(552_876_871_234);
+}
+
+#[test]
+fn the_checksum_of_a_rebuilt_transaction_index_is_flushed() {
+    assert_seed_passes(552_876_789_842);
+}
+
+#[test]
+fn a_transaction_index_that_a_full_disk_kept_from_recovery_is_rebuilt_later() {
+    assert_seed_passes(552_876_954_634);
+}
