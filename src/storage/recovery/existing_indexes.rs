@@ -100,7 +100,9 @@ impl ExistingIndexes {
 
     /// Returns the last offset index entry at or below `offset` that the time index also covers.
     pub(super) fn complete_upto(&self, offset: Offset) -> Option<OffsetEntry> {
-        let limit = offset.min(self.times.back()?.offset);
+        // A later time entry proves nothing, because it may be that of a lost batch.
+        let flushed = self.times.partition_point(|entry| entry.offset <= offset);
+        let limit = self.times.get(flushed.checked_sub(1)?)?.offset;
         let above = self.offsets.partition_point(|entry| entry.offset <= limit);
         let entry = *self.offsets.get(above.checked_sub(1)?)?;
         // After a full disk has emptied the time index, it lacks its earliest entries.

@@ -394,3 +394,8 @@ fn the_checksum_of_a_rebuilt_transaction_index_is_flushed() {
 fn a_transaction_index_that_a_full_disk_kept_from_recovery_is_rebuilt_later() {
     assert_seed_passes(552_876_954_634);
 }
+
+#[test]
+fn the_time_entry_of_a_lost_batch_does_not_vouch_for_earlier_ones() {
+    assert_seed_passes(570_800_976_233);
+}
