@@ -1,8 +1,12 @@
-//! Keeps a broker that has just been fenced in the Metadata responses for librdkafka.
+//! Keeps a broker that has just been fenced in the Metadata responses for clients that would hang.
 //!
 //! librdkafka discards a broker that a response no longer lists, but keeps it in its cache of
 //! coordinators, and `send_offsets_to_transaction` then waits for it without a deadline. While the
 //! broker is listed, the failed connections make the client look for the new coordinator.
+//!
+//! kafka-python and aiokafka know only the brokers of the last response, and never return to their
+//! bootstrap list. If that had few brokers, one more failure would stop them for good.
+//!
 //! Invariant: only requests that name topics see such a broker. Admin operations, which go to every
 //! listed broker, name none.
 
@@ -22,6 +26,12 @@ const LISTED_FOR: Duration = Duration::from_secs(30);
 /// Whether a client is librdkafka or one of its bindings.
 pub(crate) fn is_librdkafka(software: &ClientSoftware) -> bool {
     software.name.contains("rdkafka") || software.name.starts_with("confluent-kafka")
+}
+
+/// Whether some brokers are running, but most are fenced.
+pub(crate) fn are_most_fenced(image: &Image) -> bool {
+    let running = image.brokers.values().filter(|broker| !broker.fenced);
+    (1..image.brokers.values().count().div_ceil(2)).contains(&running.count())
 }
 
 /// When a request on this thread first found each broker fenced, by id and broker epoch.
@@ -61,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn only_librdkafka_sees_a_fenced_broker_and_only_if_it_names_a_topic() {
+    fn a_fenced_broker_is_listed_with_named_topics_for_librdkafka_or_if_most_are_fenced() {
         let fixture = with_fenced_broker();
         let is_listed = |software: &str, topics: Option<&[&str]>| {
             fixture.connection.set_software(ClientSoftware {
@@ -83,6 +93,12 @@ mod tests {
         assert!(!is_listed("librdkafka", Some(&[])));
         assert!(!is_listed("librdkafka", None));
         assert!(!is_listed("apache-kafka-java", Some(&["t"])));
+        fixture.register(8, &[("PLAINTEXT", 9098)]);
+        fixture.fence(8, true);
+        assert!(is_listed("kafka-python", Some(&["t"])));
+        assert!(!is_listed("kafka-python", Some(&[])));
+        fixture.fence(8, false);
+        assert!(!is_listed("kafka-python", Some(&["t"])));
     }
 
     #[tokio::test(start_paused = true)]

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::audit;
 use crate::cluster_view::ClusterView;
-use crate::departed_brokers::is_librdkafka;
+use crate::departed_brokers::{are_most_fenced, is_librdkafka};
 use crate::gateway::Gateway;
 use crate::internal_topics;
 use crate::request_context::{
@@ -108,8 +108,10 @@ pub(crate) async fn handle(
             .software()
             .is_some_and(|it| is_librdkafka(&it))
     };
-    let lists_departed =
-        names_topics && !topics.is_empty() && !lease.is_expired() && is_librdkafka();
+    let lists_departed = names_topics
+        && !topics.is_empty()
+        && !lease.is_expired()
+        && (is_librdkafka() || are_most_fenced(&gateway.image.load()));
     let mut response = cluster(gateway, listener, lists_departed);
     response.topics = topics;
     if names_topics && lease.is_expired() {
