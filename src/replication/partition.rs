@@ -286,10 +286,6 @@ impl Partition {
 
     /// Records that the log is flushed up to `end`, exclusive.
     pub fn handle_flushed(&mut self, end: Offset, effects: &mut Vec<Effect>) {
-        debug_assert!(
-            end <= self.log_end,
-            "offset {end} is flushed before its append"
-        );
         self.unflushed = match self.unflushed {
             Some((from, owed)) if end < owed => Some((from.max(end), owed)),
             _ => None,

@@ -194,19 +194,21 @@ impl Machines {
                     .expect("the leader is running")
                     .1
                     .partition(name, index);
-                let offsets = handle.offsets().await;
-                // An earlier reassignment may have removed a replica that broker 1 still lists.
-                let is_newest = self.brokers().all(|(_, broker)| {
-                    let image = broker.image();
-                    let known = image.topic(name).and_then(|topic| topic.partition(index));
-                    known.is_none_or(|known| known.partition_epoch <= partition.partition_epoch)
-                });
-                if let (Ok(offsets), true) = (offsets, is_newest) {
+                if let Ok(offsets) = handle.offsets().await {
                     committed.push((name, index, partition.clone(), offsets));
                 }
             }
         }
         let files: Vec<_> = self.machines.iter().map(|it| it.node.files()).collect();
+        // A leader can act on a smaller ISR, or on a reassignment, before any image shows that.
+        self.simulation.pass(TICK).await;
+        committed.retain(|(name, index, partition, _)| {
+            self.brokers().all(|(_, broker)| {
+                let image = broker.image();
+                let known = image.topic(name).and_then(|topic| topic.partition(*index));
+                known.is_none_or(|known| known.partition_epoch <= partition.partition_epoch)
+            })
+        });
         for (topic, index, partition, offsets) in committed {
             let name = format!("{topic}-{index}");
             let copies = partition
