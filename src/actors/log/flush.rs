@@ -1,8 +1,8 @@
 //! Schedules the flushes of a log and reports them to its partition.
 //!
 //! Flushes run one at a time, on the directory's disk threads or through its journal. Each covers
-//! everything appended before it starts. Invariant: the partition learns of a flush only after the
-//! appends that it covers, and never of offsets that were truncated in the meantime.
+//! everything appended before it starts. Invariant: an append that needs a flush is followed by the
+//! report of one, which never covers offsets that were truncated in the meantime.
 
 use std::sync::Arc;
 use std::time::Duration;
