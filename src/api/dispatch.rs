@@ -320,7 +320,9 @@ impl Service for Dispatcher {
         let gateway = Rc::clone(&self.gateway);
         let connection = Rc::clone(self.current());
         match &self.faults {
-            Some(faults) => faults.serve(frame, |frame| dispatch(gateway, connection, frame)),
+            Some(faults) => faults.serve(frame, self.gateway.image.load_full(), |frame| {
+                dispatch(gateway, connection, frame)
+            }),
             None => dispatch(gateway, connection, frame),
         }
     }

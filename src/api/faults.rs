@@ -6,6 +6,7 @@
 mod connection;
 mod error_responses;
 mod network;
+mod single_topic;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -48,9 +49,12 @@ impl State {
         delay.copied().unwrap_or_default()
     }
 
-    fn next_failure(&self, node: i32, key: i16) -> Option<usize> {
-        self.failures.iter().position(|(wanted, failure)| {
-            *wanted == key && failure.node.is_none_or(|only| only == node)
+    /// Returns the failures that wait for this kind of request on a node, oldest first.
+    fn failures_of(&self, node: i32, key: i16) -> impl Iterator<Item = (usize, &RequestFailure)> {
+        let failures = self.failures.iter().enumerate();
+        failures.filter_map(move |(index, (wanted, failure))| {
+            let applies = *wanted == key && failure.node.is_none_or(|only| only == node);
+            applies.then_some((index, failure))
         })
     }
 }
@@ -63,6 +67,7 @@ pub struct RequestFailure {
     error: ErrorCode,
     count: u32,
     node: Option<i32>,
+    topic: Option<String>,
     is_applied: bool,
 }
 
@@ -76,6 +81,7 @@ impl RequestFailure {
             error,
             count: 1,
             node: None,
+            topic: None,
             is_applied: false,
         }
     }
@@ -89,6 +95,14 @@ impl RequestFailure {
     /// Fails only requests to the node with this `node.id`.
     pub fn on_node(mut self, node: i32) -> RequestFailure {
         self.node = Some(node);
+        self
+    }
+
+    /// Fails only this topic, and counts only the requests that name it. Other topics in the same
+    /// request succeed. This works for Produce, Fetch, ListOffsets, OffsetCommit, TxnOffsetCommit and
+    /// CreateTopics.
+    pub fn on_topic(mut self, topic: &str) -> RequestFailure {
+        self.topic = Some(topic.to_owned());
         self
     }
 
@@ -118,6 +132,12 @@ pub enum FaultError {
     /// Too many failures are pending.
     #[error("{FAILURES_MAX} failures are already waiting for their requests")]
     TooMany,
+    /// This kind of request cannot fail for a single topic.
+    #[error(
+        "{0} cannot fail for a single topic; these requests can: {list}",
+        list = single_topic::REQUEST_NAMES.join(", ").replace("Request", "")
+    )]
+    NoTopics(&'static str),
 }
 
 impl Faults {
@@ -167,6 +187,9 @@ impl Faults {
         if failure.error != ErrorCode::NetworkException && !error_responses::exists(key) {
             return Err(FaultError::NoErrorResponse(name));
         }
+        if failure.topic.is_some() && !single_topic::applies_to(key) {
+            return Err(FaultError::NoTopics(name));
+        }
         if self.0.borrow().failures.len() >= FAILURES_MAX {
             return Err(FaultError::TooMany);
         }
@@ -215,10 +238,19 @@ impl Faults {
     }
 
     /// Counts a request against the oldest failure that matches it, and returns that failure.
-    fn take_failure(&self, node: i32, key: i16) -> Option<RequestFailure> {
+    /// `names` decides whether the request names a topic.
+    fn take_failure(
+        &self,
+        node: i32,
+        key: i16,
+        mut names: impl FnMut(&str) -> bool,
+    ) -> Option<RequestFailure> {
         let mut taken = None;
         self.update(|state| {
-            let Some(index) = state.next_failure(node, key) else {
+            let matches = |(_, failure): &(usize, &RequestFailure)| {
+                failure.topic.as_deref().is_none_or(&mut names)
+            };
+            let Some((index, _)) = state.failures_of(node, key).find(matches) else {
                 return;
             };
             let (_, failure) = &mut state.failures[index];
@@ -246,7 +278,11 @@ mod tests {
         faults.fail(failure(ErrorCode::RequestTimedOut)).unwrap();
         assert_eq!(faults.pending_failures(), 3);
 
-        let take = |node, key| faults.take_failure(node, key).map(|taken| taken.error);
+        let take = |node, key| {
+            faults
+                .take_failure(node, key, |_| true)
+                .map(|taken| taken.error)
+        };
         assert_eq!(take(2, FETCH), None);
         assert_eq!(take(2, PRODUCE), Some(ErrorCode::NotEnoughReplicas));
         assert_eq!(take(1, PRODUCE), Some(ErrorCode::RequestTimedOut));

@@ -167,12 +167,20 @@ impl TestBroker {
         &self.faults
     }
 
-    /// Creates a topic. Use [`BrokerHandle::create_topic`] to set topic configurations.
+    /// Creates a topic.
     ///
     /// # Panics
     /// If the topic already exists or the arguments are invalid.
     pub fn topic(&self, name: &str, partitions: i32) {
-        block_on(self.broker.create_topic(name, partitions, &[]))
+        self.topic_with(name, partitions, &[]);
+    }
+
+    /// Creates a topic with settings such as `("cleanup.policy", "compact")`.
+    ///
+    /// # Panics
+    /// If the topic already exists or the arguments are invalid.
+    pub fn topic_with(&self, name: &str, partitions: i32, settings: &[(&str, &str)]) {
+        block_on(self.broker.create_topic(name, partitions, settings))
             .unwrap_or_else(|error| panic!("{error}"));
     }
 }

@@ -3,10 +3,13 @@
 use std::cell::OnceCell;
 use std::future::ready;
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::single_topic::{self, Topic};
 use super::{NodeFaults, error_responses};
+use milena_metadata::Image;
 use milena_net::{LocalBoxFuture, Reply};
 use milena_wire::model::ErrorCode;
 use milena_wire::protocol::parse_request;
@@ -48,6 +51,7 @@ impl ConnectionFaults {
     pub(crate) fn serve(
         &self,
         frame: Bytes,
+        image: Arc<Image>,
         handle: impl FnOnce(Bytes) -> LocalBoxFuture<'static, Reply> + 'static,
     ) -> LocalBoxFuture<'static, Reply> {
         if !self.is_client() {
@@ -58,10 +62,10 @@ impl ConnectionFaults {
             let node = node.clone();
             Box::pin(async move {
                 node.reachable(None).await;
-                handle_or_fail(&node, frame, handle).await
+                handle_or_fail(&node, &image, frame, handle).await
             })
         } else {
-            handle_or_fail(&node, frame, handle)
+            handle_or_fail(&node, &image, frame, handle)
         };
         Box::pin(async move {
             let reply = reply.await;
@@ -74,29 +78,55 @@ impl ConnectionFaults {
 
 fn handle_or_fail(
     node: &NodeFaults,
+    image: &Image,
     frame: Bytes,
     handle: impl FnOnce(Bytes) -> LocalBoxFuture<'static, Reply>,
 ) -> LocalBoxFuture<'static, Reply> {
-    let will_fail = |key| node.faults.0.borrow().next_failure(node.node, key);
+    let will_fail = |key| {
+        node.faults
+            .0
+            .borrow()
+            .failures_of(node.node, key)
+            .next()
+            .is_some()
+    };
     let head = parse_request(frame.clone()).ok();
-    let Some(head) = head.filter(|head| will_fail(head.api_key).is_some()) else {
+    let Some(head) = head.filter(|head| will_fail(head.api_key)) else {
         return handle(frame);
     };
     if let Some(reply) = error_responses::end_fetch_session(&head) {
         return Box::pin(ready(reply));
     }
-    let Some(failure) = node.faults.take_failure(node.node, head.api_key) else {
+    let mut divided = None;
+    let names = |name: &str| {
+        let id = image.topic(name).map(|topic| topic.id);
+        let topic = Topic {
+            name: name.to_owned(),
+            id,
+        };
+        divided = single_topic::divide(&head, &topic).map(|parts| (topic, parts));
+        divided.is_some()
+    };
+    let Some(failure) = node.faults.take_failure(node.node, head.api_key, names) else {
         return handle(frame);
     };
-    let reply = match failure.error {
-        ErrorCode::NetworkException => error_responses::close(),
-        error => error_responses::reply(head, error),
+    // Closing the connection fails all topics of the request.
+    let divided = divided.filter(|_| failure.error != ErrorCode::NetworkException);
+    let failed = match (failure.error, &divided) {
+        (ErrorCode::NetworkException, _) => error_responses::close(),
+        (error, Some((_, parts))) => error_responses::reply(parts.own.clone(), error),
+        (error, None) => error_responses::reply(head.clone(), error),
     };
-    let applied = failure.is_applied.then(|| handle(frame));
+    let others = divided.and_then(|(topic, parts)| Some((topic, parts.others?)));
+    let (topic, others) = others.unzip();
+    let served = failure.is_applied.then_some(frame).or(others).map(handle);
     Box::pin(async move {
-        if let Some(applied) = applied {
-            applied.await;
+        let Some(served) = served else {
+            return failed;
+        };
+        match (served.await, topic) {
+            (served, Some(topic)) => single_topic::merge(&head, &topic, served, failed),
+            (_, None) => failed,
         }
-        reply
     })
 }

@@ -76,9 +76,17 @@ impl TestCluster {
     /// # Panics
     /// If the topic already exists, the arguments are invalid or no broker is reachable.
     pub fn topic(&self, name: &str, partitions: i32) {
+        self.topic_with(name, partitions, &[]);
+    }
+
+    /// Like [`TestCluster::topic`], with settings such as `("cleanup.policy", "compact")`.
+    ///
+    /// # Panics
+    /// Also if a setting is invalid.
+    pub fn topic_with(&self, name: &str, partitions: i32, settings: &[(&str, &str)]) {
         let brokers = reachable(&self.cluster, &self.faults);
         let broker = brokers.first().expect("no broker is reachable");
-        block_on(broker.create_topic(name, partitions, &[]))
+        block_on(broker.create_topic(name, partitions, settings))
             .unwrap_or_else(|error| panic!("{error}"));
         while brokers
             .iter()
