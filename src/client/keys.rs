@@ -7,9 +7,12 @@ use milena_settings::properties::suggest::nearest;
 use milena_settings::properties::{HIDDEN_KEY, is_safe_to_show, list_entries};
 use milena_wire::model::shown;
 
-/// Returns whether Kafka's clients have this key.
+/// Returns whether Kafka's clients have this key, or whether it is one of librdkafka's that applies.
 pub(super) fn is_known(key: &str) -> bool {
-    KEYS.contains(&key) || CLASS_KEYS.contains(&key) || key.starts_with("milena.")
+    KEYS.contains(&key)
+        || key == "partitioner"
+        || CLASS_KEYS.contains(&key)
+        || key.starts_with("milena.")
 }
 
 /// Returns a warning if the key is unknown or names a Java class that is not part of Kafka.

@@ -62,7 +62,7 @@ pub use consumer::{Consumer, ConsumerRebalanceListener, ConsumerStream, OffsetAn
 pub use error::ClientError;
 pub use group_offsets::{ConsumerGroupMetadata, OffsetAndMetadata};
 pub use producer::{
-    Delivery, Destination, Partitioner, PreparedTxnState, Producer, RecordMetadata,
+    Delivery, Destination, KeyHash, Partitioner, PreparedTxnState, Producer, RecordMetadata,
 };
 pub use share_consumer::{AcknowledgeType, ShareConsumer, ShareRecord};
 

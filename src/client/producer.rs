@@ -30,7 +30,7 @@ use tokio::sync::oneshot;
 
 pub use self::delivery::Delivery;
 pub use self::outcome::RecordMetadata;
-pub use self::partitioner::Partitioner;
+pub use self::partitioner::{KeyHash, Partitioner};
 pub use self::transactions::PreparedTxnState;
 
 use self::accumulator::Accumulator;

@@ -149,7 +149,7 @@ impl Settings {
     }
 
     /// Matches the value against `choices`, ignoring case. The first choice is the default.
-    pub(crate) fn choice<T: Copy>(
+    pub(crate) fn choice<T: Clone>(
         &self,
         key: &str,
         choices: &[(&str, T)],
@@ -161,7 +161,7 @@ impl Settings {
             Some(text) => found.find(|(word, _)| word.eq_ignore_ascii_case(text)),
             None => found.next(),
         };
-        found.map(|(_, value)| *value).ok_or_else(|| {
+        found.map(|(_, value)| value.clone()).ok_or_else(|| {
             let text = text.unwrap_or_default();
             let words = words().join(", ");
             ClientError::Invalid(format!("{key}={text} is not one of {words}"))

@@ -16,7 +16,7 @@ use super::batch::{Batch, Callback, Fields, OpenBatch};
 use super::delivery::Delivery;
 use super::lock;
 use super::outcome::{Failures, Outcome, Ticket};
-use super::partitioner::{Partitioning, of_key};
+use super::partitioner::{KeyHash, Partitioning};
 use super::settings::ProducerSettings;
 use super::topic::parked::{Notification, OwnedRecord, Parked, ParkedDelivery};
 use super::topic::{Partition, Topic};
@@ -238,9 +238,14 @@ impl Accumulator {
         record: &Fields<'_>,
         partitions: usize,
     ) -> Result<Option<usize>, Unplaced> {
-        let by_key = || record.key.map(|key| of_key(key, partitions));
+        let by_key = |hash: KeyHash| record.key.map(|key| hash.partition(key, partitions));
         match &self.partitioning {
-            Partitioning::ByKey => Ok(by_key()),
+            // librdkafka's default also spreads the records with an empty key.
+            Partitioning::ByKey(KeyHash::Crc32) if record.key == Some(&[]) => Ok(None),
+            Partitioning::ByKey(hash) => Ok(by_key(*hash)),
+            Partitioning::ByKeyOrEmpty(hash) => Ok(Some(
+                hash.partition(record.key.unwrap_or_default(), partitions),
+            )),
             Partitioning::IgnoringKeys => Ok(None),
             Partitioning::RoundRobin => {
                 let turn = topic.turn.fetch_add(1, Ordering::Relaxed);
@@ -250,7 +255,7 @@ impl Accumulator {
                 let count = i32::try_from(partitions).unwrap_or(i32::MAX);
                 let chosen = own.partition(&topic.name, record.key, record.value, count);
                 let Some(chosen) = chosen else {
-                    return Ok(by_key());
+                    return Ok(by_key(KeyHash::Murmur2));
                 };
                 let index = usize::try_from(chosen).ok();
                 let index = index.filter(|index| *index < partitions);

@@ -1,7 +1,8 @@
 //! Chooses the partition for records that do not specify one. Runs on the caller's thread.
 //!
 //! The default matches the Java client: a key maps to the same partition in both, and records
-//! without a key fill one batch before switching partitions (KIP-480, KIP-794).
+//! without a key fill one batch before switching partitions (KIP-480, KIP-794). The key
+//! `partitioner` selects one of librdkafka's instead.
 
 use std::fmt;
 use std::sync::Arc;
@@ -38,7 +39,9 @@ pub trait Partitioner: Send + Sync + 'static {
 #[derive(Clone)]
 pub(super) enum Partitioning {
     /// Hashes the key. Records without a key use the sticky partitioner.
-    ByKey,
+    ByKey(KeyHash),
+    /// Like `ByKey`, but hashes a missing key as an empty one.
+    ByKeyOrEmpty(KeyHash),
     /// Uses the sticky partitioner for all records.
     IgnoringKeys,
     /// Switches partitions for every record.
@@ -48,11 +51,22 @@ pub(super) enum Partitioning {
 }
 
 impl Partitioning {
+    /// The values of librdkafka's key `partitioner`. The first is the default, and equals Java's.
+    pub(super) const NAMED: [(&str, Partitioning); 7] = [
+        ("murmur2_random", Partitioning::ByKey(KeyHash::Murmur2)),
+        ("murmur2", Partitioning::ByKeyOrEmpty(KeyHash::Murmur2)),
+        ("consistent_random", Partitioning::ByKey(KeyHash::Crc32)),
+        ("consistent", Partitioning::ByKeyOrEmpty(KeyHash::Crc32)),
+        ("fnv1a_random", Partitioning::ByKey(KeyHash::Fnv1a)),
+        ("fnv1a", Partitioning::ByKeyOrEmpty(KeyHash::Fnv1a)),
+        ("random", Partitioning::IgnoringKeys),
+    ];
+
     pub(super) fn new(settings: &ProducerSettings) -> Partitioning {
         match (settings.is_round_robin, settings.ignores_keys) {
             (true, _) => Partitioning::RoundRobin,
             (false, true) => Partitioning::IgnoringKeys,
-            (false, false) => Partitioning::ByKey,
+            (false, false) => settings.partitioner.clone(),
         }
     }
 }
@@ -60,7 +74,8 @@ impl Partitioning {
 impl fmt::Debug for Partitioning {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Partitioning::ByKey => "ByKey",
+            Partitioning::ByKey(_) => "ByKey",
+            Partitioning::ByKeyOrEmpty(_) => "ByKeyOrEmpty",
             Partitioning::IgnoringKeys => "IgnoringKeys",
             Partitioning::RoundRobin => "RoundRobin",
             Partitioning::Custom(_) => "Custom",
@@ -68,10 +83,34 @@ impl fmt::Debug for Partitioning {
     }
 }
 
-/// Returns the partition for a key. `partitions` must be at least 1.
-pub(super) fn of_key(key: &[u8], partitions: usize) -> usize {
-    let positive = murmur2(key) & 0x7fff_ffff;
-    positive as usize % partitions
+/// The function with which a client maps keys to partitions.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[doc(hidden)]
+#[non_exhaustive]
+pub enum KeyHash {
+    /// The default of Java, kafka-python, KafkaJS and franz-go.
+    Murmur2,
+    /// The default of librdkafka.
+    Crc32,
+    /// The default of Sarama.
+    Fnv1a,
+}
+
+impl KeyHash {
+    /// Returns the partition for a key. `partitions` must be at least 1.
+    pub fn partition(self, key: &[u8], partitions: usize) -> usize {
+        let hash = match self {
+            KeyHash::Murmur2 => murmur2(key) & 0x7fff_ffff,
+            KeyHash::Crc32 => crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32IsoHdlc, key) as u32,
+            KeyHash::Fnv1a => fnv1a(key).cast_signed().unsigned_abs(),
+        };
+        hash as usize % partitions
+    }
+}
+
+fn fnv1a(bytes: &[u8]) -> u32 {
+    let mix = |hash: u32, byte: &u8| (hash ^ u32::from(*byte)).wrapping_mul(0x0100_0193);
+    bytes.iter().fold(0x811c_9dc5, mix)
 }
 
 /// The hash function of the Java client (`Utils.murmur2`).
@@ -124,6 +163,6 @@ mod tests {
     #[test]
     fn negative_hash_maps_to_a_valid_partition() {
         // (-2099841136 & 0x7fffffff) % 7
-        assert_eq!(of_key(b"prague", 7), 47_642_512 % 7);
+        assert_eq!(KeyHash::Murmur2.partition(b"prague", 7), 47_642_512 % 7);
     }
 }

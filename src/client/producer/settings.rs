@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::partitioner::Partitioning;
 use crate::ClientError;
 use crate::settings::{CommonSettings, Settings};
 use milena_wire::record::Codec;
@@ -45,6 +46,8 @@ pub(crate) struct ProducerSettings {
     pub(crate) retries: u32,
     /// Whether `partitioner.class` is `RoundRobinPartitioner`.
     pub(crate) is_round_robin: bool,
+    /// librdkafka's `partitioner`.
+    pub(super) partitioner: Partitioning,
     /// `partitioner.ignore.keys`.
     pub(crate) ignores_keys: bool,
     /// `transactional.id`.
@@ -97,6 +100,7 @@ impl ProducerSettings {
             delivery_timeout: delivery_timeout(settings, linger + common.request_timeout)?,
             retries: u32::try_from(retries).unwrap_or(u32::MAX),
             is_round_robin: is_round_robin(settings)?,
+            partitioner: settings.choice("partitioner", &Partitioning::NAMED)?,
             ignores_keys: settings.value("partitioner.ignore.keys", false)?,
             transactional_id: transactional_id.map(Arc::from),
             transaction_timeout_ms: settings.value("transaction.timeout.ms", 60_000)?,
@@ -225,6 +229,7 @@ mod tests {
         for (key, value) in [
             ("acks", "2"),
             ("compression.type", "rar"),
+            ("partitioner", "crc64"),
             ("partitioner.class", "com.example.Mine"),
             ("max.in.flight.requests.per.connection", "0"),
         ] {

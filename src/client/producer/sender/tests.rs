@@ -4,7 +4,7 @@ use super::*;
 use crate::producer::accumulator::Accumulator;
 use crate::producer::batch::Fields;
 use crate::producer::outcome::Written;
-use crate::producer::partitioner::Partitioning;
+use crate::producer::partitioner::{KeyHash, Partitioning};
 use crate::producer::settings::ProducerSettings;
 use crate::settings::Settings;
 use milena_wire::model::{Offset, ProducerEpoch, ProducerId, Timestamp};
@@ -43,7 +43,7 @@ impl Fixture {
             request_timeout: common.request_timeout,
         };
         let mut fixture = Fixture {
-            accumulator: Accumulator::new(own, Partitioning::ByKey, 7),
+            accumulator: Accumulator::new(own, Partitioning::ByKey(KeyHash::Murmur2), 7),
             sender: Sender::new(policy, limits),
             now: Instant::now(),
         };
