@@ -104,9 +104,9 @@ class Cluster:
         descriptor = self._log.fileno()
         return os.pread(descriptor, os.fstat(descriptor).st_size, 0).decode(errors="replace")
 
-    def create_topic(self, name: str, partitions: int = 1) -> None:
-        """Create a topic, with up to three replicas."""
-        self._call("POST", "/topics", name=name, partitions=partitions)
+    def create_topic(self, name: str, partitions: int = 1, config: Mapping[str, object] | None = None) -> None:
+        """Create a topic, with up to three replicas. `config` takes topic keys, such as "cleanup.policy"."""
+        self._call("POST", "/topics", name=name, partitions=partitions, **(config or {}))
 
     def leader(self, topic: str, partition: int = 0) -> int | None:
         """Return the node that leads a partition, if any."""
@@ -138,13 +138,21 @@ class Cluster:
         self._call("POST", "/delay", ms=round(seconds * 1000), node=node)
 
     def fail_next(
-        self, request: str, error: str | int, *, count: int = 1, node: int | None = None, applied: bool = False
+        self,
+        request: str,
+        error: str | int,
+        *,
+        count: int = 1,
+        node: int | None = None,
+        topic: str | None = None,
+        applied: bool = False,
     ) -> None:
         """Fail the next `count` requests of a kind, such as "Produce", with an error, such as "NOT_ENOUGH_REPLICAS".
 
         "NETWORK_EXCEPTION" closes the connection instead. With `applied`, the request takes effect before it fails.
+        With `topic`, only that topic fails, and only the requests that name it count.
         """
-        self._call("POST", "/fail", request=request, error=error, count=count, node=node, applied=applied)
+        self._call("POST", "/fail", request=request, error=error, count=count, node=node, topic=topic, applied=applied)
 
     def pending_failures(self) -> int:
         """Return the number of requests that are still to fail."""

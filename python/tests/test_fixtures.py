@@ -238,3 +238,36 @@ def test_the_registry_is_served_on_request(kafka: milena.Cluster) -> None:
     direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
     with direct.open(f"{kafka.registry_url}/subjects", timeout=SECONDS_MAX) as response:
         assert json.load(response) == []
+
+
+def test_one_topic_fails_while_the_others_in_its_requests_succeed(kafka: milena.Cluster) -> None:
+    kafka.create_topic("letters")
+    kafka.create_topic("bills")
+    kafka.fail_next("Produce", "INVALID_RECORD", topic="bills")
+    producer = producer_of(kafka)
+    assert send(producer, b"kept") is None
+    errors: list[KafkaError] = []
+    producer.produce("bills", b"refused", on_delivery=lambda error, _: errors.append(error))
+    assert producer.flush(SECONDS_MAX) == 0
+    assert [error.code() for error in errors] == [KafkaError.INVALID_RECORD]
+
+    kafka.fail_next("Fetch", "TOPIC_AUTHORIZATION_FAILED", topic="bills", count=1_000_000)
+    consumer = Consumer({"bootstrap.servers": kafka.bootstrap_servers, "group.id": "both", "auto.offset.reset": "earliest"})
+    consumer.subscribe(["letters", "bills"])
+    seen = set()
+    while seen != {("letters", False), ("bills", True)}:
+        message = consumer.poll(SECONDS_MAX)
+        seen.add((message.topic(), bool(message.error())))
+        assert ("letters", True) not in seen
+    consumer.close()
+    with pytest.raises(milena.MilenaError, match="single topic"):
+        kafka.fail_next("Heartbeat", "REBALANCE_IN_PROGRESS", topic="bills")
+
+
+def test_a_topic_is_created_with_settings(kafka: milena.Cluster) -> None:
+    kafka.create_topic("letters", config={"max.message.bytes": "1KiB"})
+    producer = producer_of(kafka)
+    assert send(producer, b"x" * 500) is None
+    assert send(producer, b"x" * 2000) == KafkaError.MSG_SIZE_TOO_LARGE
+    with pytest.raises(milena.MilenaError, match=r"retention\.mss"):
+        kafka.create_topic("bills", config={"retention.mss": 1})

@@ -46,7 +46,7 @@ enum Action {
     /// running or dead. `milena balance` has the subcommands to follow or cancel the work.
     Decommission {
         /// Comma-separated IDs of the brokers (node.id)
-        #[arg(long, short, required = true, value_delimiter = ',')]
+        #[arg(long, short, required = true, value_delimiter = ',', value_parser = crate::typed_values::list_entry::<i32>)]
         id: Vec<i32>,
         /// Proceed even if partitions will span fewer racks
         #[arg(long)]

@@ -38,7 +38,7 @@ pub(super) struct ClientMetricsArguments {
     #[arg(long)]
     generate_name: bool,
     /// Push interval in milliseconds; an empty value restores the default of five minutes
-    #[arg(long, value_name = "MS")]
+    #[arg(long, value_name = "MS", value_parser = crate::typed_values::milliseconds::<String>)]
     interval: Option<String>,
     /// Selectors that a client must all match, such as client_id=billing.* (repeatable). The
     /// properties are client_id, client_instance_id, client_software_name, client_software_version,

@@ -40,7 +40,7 @@ pub(super) struct ConfigsArguments {
     #[arg(long, value_name = "FILE")]
     add_config_file: Option<PathBuf>,
     /// Comma-separated keys to reset to their defaults
-    #[arg(long, value_name = "KEYS", value_delimiter = ',')]
+    #[arg(long, value_name = "KEYS", value_delimiter = ',', value_parser = crate::typed_values::list_entry::<String>)]
     delete_config: Vec<String>,
     #[command(flatten)]
     session: SessionArguments,
@@ -404,7 +404,8 @@ fn changes(arguments: &ConfigsArguments) -> Result<BTreeMap<String, AlterConfigO
     }
     for text in &arguments.add_config {
         for (key, value) in assignments(text)? {
-            let value = milena_console::in_base_unit(&key, &value)?;
+            let value = milena_toolkit::units::in_base_unit(&key, &value)
+                .map_err(|error| error.to_string())?;
             changes.insert(key, AlterConfigOp::Set(value));
         }
     }

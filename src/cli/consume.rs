@@ -7,44 +7,47 @@
 mod bounds;
 mod decoding;
 mod format;
+mod reader;
+mod search;
 mod start;
 mod template;
 mod topics;
 mod watchdog;
 
-use std::cell::Cell;
-use std::io::{BufWriter, IsTerminal as _, Write as _};
+use std::cell::{Cell, RefCell};
+use std::io::{IsTerminal as _, Write as _};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
 
-use self::bounds::{END_CHECK_INTERVAL, Ends};
 use self::decoding::{Decoding, Need};
 pub(super) use self::format::Formatter;
+use self::reader::Reader;
+use self::search::SearchArguments;
 use self::start::Position;
 use self::topics::Selected;
 pub(super) use self::topics::require_topic;
-use self::watchdog::{Interruption, Watchdog, partitions_of};
-use super::session::{self, Done, Failure, Session, SessionArguments};
-use super::signals::{StopSignals, interruptible, unless_interrupted};
+use super::session::{self, Done, Failure, Format, Session, SessionArguments};
+use super::signals::{interruptible, unless_interrupted};
 use crate::client_properties::properties_of;
+use crate::kafka_scripts::is_running_as_script;
 use crate::registry::RegistryArguments;
-use milena_client::{ClientError, Consumer, TopicDescription};
-use milena_console::ContentFilter;
-use milena_wire::model::{ErrorCode, Offset, Timestamp, TopicPartition};
-use milena_wire::record::ConsumerRecord;
-use milena_wire::record::schema_id::Part;
+use crate::typed_values;
+use milena_client::Consumer;
+use milena_toolkit::export::{self, Exporter, Fields};
+use milena_wire::model::{Offset, Timestamp, TopicPartition};
 
-/// The poll timeout without `--timeout-ms`. The command polls again when it expires.
-const POLL: Duration = Duration::from_secs(60);
 /// How long a command that has failed tries to leave its group.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) const AUTO_CREATE: &str = "allow.auto.create.topics";
 
 /// The arguments of `milena consume`.
 #[derive(Debug, Args)]
+#[command(mut_arg("output", |option| option.hide_possible_values(true).help(
+    "Output format: text, json with the stored keys and values, decoded-json with JSON and decoded values as objects, or csv for spreadsheets"
+)))]
 pub(super) struct ConsumeArguments {
     /// Topic to consume
     #[arg(
@@ -76,19 +79,20 @@ pub(super) struct ConsumeArguments {
     start: Vec<String>,
     #[arg(skip)]
     position: Option<Position>,
-    /// Start at a time: an age such as 15m, 2h or 7d, a time such as 2026-01-31T12:00:00 (UTC
+    /// Start at a time: an age such as 15m, 2h or 7d, a time such as 2026-01-31T12:00 (UTC
     /// unless it has an offset), or milliseconds since 1970
-    #[arg(long, value_name = "TIME", value_parser = bounds::parse_since, conflicts_with_all = ["group", "from_beginning", "offset"])]
+    #[arg(long, value_name = "TIME", value_parser = typed_values::time, conflicts_with_all = ["group", "from_beginning", "offset"])]
     since: Option<Timestamp>,
     /// Print the newest COUNT records and exit
-    #[arg(long, value_name = "COUNT", conflicts_with_all = ["group", "from_beginning", "offset", "since"])]
+    // These abbreviations would be ambiguous because of --latest.
+    #[arg(long, aliases = ["l", "la"], value_name = "COUNT", conflicts_with_all = ["group", "from_beginning", "offset", "since"])]
     last: Option<usize>,
     /// Exit at the current end of the partitions. Without another start, implies --from-beginning
     // These abbreviations would be ambiguous because of --until.
     #[arg(short = 'e', long, aliases = ["u", "un", "unt", "unti"])]
     until_end: bool,
     /// Like --until-end, but stop before the first record from this time on. See --since for its forms
-    #[arg(long, value_name = "TIME", value_parser = bounds::parse_since)]
+    #[arg(long, value_name = "TIME", value_parser = typed_values::time)]
     #[allow(
         clippy::option_option,
         reason = "without a time, it abbreviates --until-end"
@@ -98,19 +102,12 @@ pub(super) struct ConsumeArguments {
     #[arg(short = 'n', short_alias = 'c', long, value_name = "COUNT")]
     max_messages: Option<u64>,
     /// Exit if no record arrives within this many milliseconds
-    #[arg(long, value_name = "MS")]
+    #[arg(long, value_name = "MS", value_parser = crate::typed_values::milliseconds::<u64>)]
     timeout_ms: Option<u64>,
     /// Set to read_committed to skip records of open and aborted transactions [default:
     /// read_uncommitted]
     #[arg(long, value_name = "LEVEL")]
     isolation_level: Option<String>,
-    /// Print only the records with this text in their decoded key or value, or in a header, in any case
-    #[arg(long, value_name = "TEXT", conflicts_with_all = ["group", "last"])]
-    search: Option<String>,
-    /// Print only the records whose JSON or decoded value meets a condition, such as 'user.id = 42'.
-    /// The operators are = != < <= > >=, and ~ to find text
-    #[arg(long = "where", value_name = "CONDITION", conflicts_with_all = ["group", "last"])]
-    condition: Option<String>,
     #[command(flatten)]
     formatting: FormatterArguments,
     /// Skip corrupt records and keep polling after other errors, instead of exiting
@@ -118,6 +115,8 @@ pub(super) struct ConsumeArguments {
     skip_message_on_error: bool,
     #[command(flatten)]
     session: SessionArguments,
+    #[command(flatten)]
+    search: SearchArguments,
 }
 
 /// The options that select how records are printed.
@@ -160,6 +159,7 @@ impl FormatterArguments {
         &self,
         session: &Session,
         is_search: bool,
+        fields: Option<Fields>,
     ) -> Result<Formatter, String> {
         let file = self.formatter_config.as_deref();
         let mut given = Vec::new();
@@ -203,6 +203,17 @@ impl FormatterArguments {
             }
             formatter.set_template(format)?;
         }
+        let exporter = exporter(session.format(), fields);
+        let has_layout =
+            self.format.is_some() || !properties.is_empty() || self.formatter != "Default";
+        if exporter.is_some() && has_layout {
+            return Err("--format, -K and formatters do not apply with --fields, --output csv or --output decoded-json".to_owned());
+        }
+        let is_search = is_search || exporter.is_some();
+        formatter.exporter = exporter.map(RefCell::new);
+        formatter
+            .needs_mark
+            .set(session.format() == Format::Csv && is_output_new_file());
         formatter.is_terminal = std::io::stdout().is_terminal();
         formatter.is_json = session.is_json();
         let registry = self.registry.connect(session)?;
@@ -218,6 +229,23 @@ impl FormatterArguments {
     }
 }
 
+fn exporter(format: Format, fields: Option<Fields>) -> Option<Exporter> {
+    let format = match format {
+        Format::Text | Format::Json if fields.is_none() => return None,
+        Format::Text => export::Format::Text,
+        Format::Json | Format::DecodedJson => export::Format::Json,
+        Format::Csv => export::Format::Csv,
+    };
+    Some(Exporter::new(format, fields))
+}
+
+/// Whether standard output is an empty file, which a spreadsheet will probably open.
+fn is_output_new_file() -> bool {
+    rustix::fs::fstat(std::io::stdout()).is_ok_and(|status| {
+        rustix::fs::FileType::from_raw_mode(status.st_mode).is_file() && status.st_size == 0
+    })
+}
+
 /// Runs `milena consume`.
 pub(super) fn run(mut arguments: ConsumeArguments) -> ExitCode {
     match arguments.apply_starts() {
@@ -231,15 +259,19 @@ pub(super) fn run(mut arguments: ConsumeArguments) -> ExitCode {
 
 fn consume(arguments: &ConsumeArguments) -> ExitCode {
     session::run_consumer(&arguments.session, arguments.timeout_ms, async |session| {
-        let filter = arguments.filter()?;
-        let formatter = arguments.formatting.formatter(session, filter.is_some())?;
+        let search = arguments.search.start()?;
+        let fields = arguments.search.fields()?;
+        let formatter =
+            arguments
+                .formatting
+                .formatter(session, arguments.search.has_filter(), fields)?;
         // With an explicit start, end or filter, no group's offsets are changed, even if the config file
         // sets `group.id`.
         let until = arguments.until.flatten();
         if until.is_some() && (arguments.group.is_some() || arguments.last.is_some()) {
             return Err("--until TIME cannot be combined with --group or --last".into());
         }
-        let has_range = filter.is_some()
+        let has_range = arguments.search.is_selective()
             || arguments.partition.is_some()
             || arguments.position.is_some()
             || arguments.since.or(until).is_some()
@@ -247,18 +279,11 @@ fn consume(arguments: &ConsumeArguments) -> ExitCode {
         let has_group = arguments.group.is_some() || session.has_setting("group.id") && !has_range;
         let Selected { topics, are_new } =
             interruptible(arguments.topics(session, has_group)).await??;
+        if !has_group && !are_new {
+            arguments.explain_start(session);
+        }
         let mut settings = arguments.settings(has_group);
-        // All records of a topic that is created later are new.
-        let earliest = are_new.then_some(("auto.offset.reset", "earliest"));
-        // Each corrupt offset takes a fetch, which waits for the previous one.
-        let wait = (
-            "fetch.max.wait.ms",
-            if arguments.has_end() { "1" } else { "20" },
-        );
-        let wait = arguments.skip_message_on_error.then_some(wait);
-        let defaults = [earliest, wait, Some((AUTO_CREATE, "false"))]
-            .into_iter()
-            .flatten();
+        let defaults = arguments.defaults(are_new);
         settings.extend(defaults.filter(|(key, _)| !session.has_setting(key)));
         let consumer = session.client.consumer(&settings)?;
         let reader = Reader {
@@ -267,12 +292,18 @@ fn consume(arguments: &ConsumeArguments) -> ExitCode {
             formatter: &formatter,
             has_group,
             topics: &topics,
-            filter,
+            search: &search,
             is_printing: Cell::new(false),
             count: Cell::new(0),
             next_corrupt: Cell::new(None),
         };
-        let result = reader.print(session).await;
+        let mut result = reader.print(session).await;
+        search.finish(session, formatter.notes());
+        if !arguments.search.count {
+            let mut output = std::io::stdout().lock();
+            let flushed = is_still_open(formatter.flush(&mut output).and_then(|()| output.flush()));
+            result = result.and_then(|is_open| Ok(flushed? && is_open));
+        }
         // Closing commits the printed records. After a closed pipe or an error, those of the last
         // poll may be unread.
         if result
@@ -285,25 +316,57 @@ fn consume(arguments: &ConsumeArguments) -> ExitCode {
             drop(tokio::time::timeout(LEAVE_TIMEOUT, consumer.abandon()).await);
         }
         let count = reader.count.get();
-        session.note(&format!("Processed a total of {count} messages"));
+        if !arguments.search.count {
+            session.note(&format!("Processed a total of {count} messages"));
+        } else if result.is_ok() {
+            session.print_result(&count.to_string(), &serde_json::json!({ "count": count }));
+        }
         result.map(drop)
     })
 }
 
 impl ConsumeArguments {
-    fn filter(&self) -> Result<Option<ContentFilter>, String> {
-        match (self.search.as_deref(), self.condition.as_deref()) {
-            (None, None) => Ok(None),
-            (text, field) => {
-                ContentFilter::new(text.unwrap_or_default(), "", field.unwrap_or_default())
-                    .map(Some)
-            }
+    /// Tells a user at a terminal why the existing records will not appear.
+    fn explain_start(&self, session: &Session) {
+        let has_start = self.from_beginning
+            || self.has_end()
+            || self.offset.is_some()
+            || self.position.is_some()
+            || self.since.is_some()
+            || session.has_setting("auto.offset.reset");
+        if !has_start && std::io::stderr().is_terminal() && !is_running_as_script() {
+            session.note("note: waiting for new records; for those that exist, add --from-beginning or --until-end");
         }
+    }
+
+    /// Returns the consumer settings that apply unless the user has set them.
+    fn defaults(&self, are_topics_new: bool) -> impl Iterator<Item = (&'static str, &str)> {
+        // Each corrupt offset takes a fetch, which waits for the previous one.
+        let wait = if self.has_end() { "1" } else { "20" };
+        let has_isolation = self.isolation_level.is_some();
+        let defaults = [
+            // All records of a topic that is created later are new.
+            (are_topics_new, "auto.offset.reset", "earliest"),
+            (self.skip_message_on_error, "fetch.max.wait.ms", wait),
+            (
+                self.search.latest && !has_isolation,
+                "isolation.level",
+                "read_committed",
+            ),
+            (true, AUTO_CREATE, "false"),
+        ];
+        defaults
+            .into_iter()
+            .filter_map(|(applies, key, value)| applies.then_some((key, value)))
     }
 
     /// Returns whether the command ends at offsets that it looks up at its start.
     fn has_end(&self) -> bool {
-        self.until_end || self.until.is_some() || self.last.is_some()
+        self.until_end
+            || self.until.is_some()
+            || self.last.is_some()
+            || self.search.count
+            || self.search.latest
     }
 
     /// Returns the consumer settings that the options imply. Other keys come from
@@ -380,172 +443,6 @@ impl ConsumeArguments {
                 offset = ends.get(&tp).map_or(offset, |end| offset.min(end.0));
             }
             consumer.seek(&tp, Offset(offset)).await?;
-        }
-        Ok(())
-    }
-}
-
-/// Polls a consumer and prints its records.
-struct Reader<'a> {
-    arguments: &'a ConsumeArguments,
-    consumer: &'a Consumer,
-    formatter: &'a Formatter,
-    has_group: bool,
-    topics: &'a [TopicDescription],
-    filter: Option<ContentFilter>,
-    /// Whether polled records are still unprinted, which the group must not commit.
-    is_printing: Cell<bool>,
-    /// The number of printed records.
-    count: Cell<u64>,
-    /// The position after the last corrupt offset that was skipped.
-    next_corrupt: Cell<Option<(TopicPartition, Offset)>>,
-}
-
-impl Reader<'_> {
-    /// Prints records until a limit is reached or a signal arrives. Returns `false` if standard
-    /// output was closed.
-    async fn print(&self, session: &Session) -> Result<bool, Failure> {
-        let mut signals = StopSignals::listen()
-            .map_err(|error| format!("cannot install signal handlers: {error}"))?;
-        let watchdog = Watchdog {
-            session,
-            consumer: self.consumer,
-            topics: self.topics,
-            is_bounded: self.arguments.has_end(),
-            count: &self.count,
-        };
-        tokio::select! {
-            biased;
-            (_, status) = signals.next() => Err(Failure::stopped(status)),
-            result = self.print_all() => result,
-            interruption = watchdog.run() => match interruption? {
-                Interruption::OutputClosed => Ok(false),
-                Interruption::NothingAssigned => {
-                    session.note("the group has given all partitions to its other members");
-                    Ok(true)
-                }
-            },
-        }
-    }
-
-    /// Invariant: between a poll and the printing of its records, only [`Reader::write`] waits.
-    async fn print_all(&self) -> Result<bool, Failure> {
-        let Reader {
-            arguments,
-            consumer,
-            ..
-        } = self;
-        let partitions = partitions_of(self.topics);
-        arguments
-            .begin(consumer, &partitions, self.has_group)
-            .await?;
-        if let Some(last) = arguments.last {
-            let poll = async || Ok(self.poll(END_CHECK_INTERVAL).await?.unwrap_or_default());
-            return self
-                .write(&bounds::last_records(consumer, last, poll).await?)
-                .await;
-        }
-        let mut ends = None;
-        let timeout = arguments.timeout_ms.map(Duration::from_millis);
-        let mut wait = timeout.unwrap_or(POLL);
-        if arguments.has_end() {
-            let until = arguments.until.flatten();
-            ends = Some(Ends(
-                bounds::offsets_at(consumer, &partitions, until).await?,
-            ));
-            wait = wait.min(END_CHECK_INTERVAL);
-        }
-        let mut idle = Duration::ZERO;
-        while self.count.get() < arguments.max_messages.unwrap_or(u64::MAX) {
-            let Some(mut records) = self.poll(wait).await? else {
-                idle = Duration::ZERO;
-                continue;
-            };
-            idle = if records.is_empty() {
-                idle + wait
-            } else {
-                Duration::ZERO
-            };
-            let is_timed_out = records.is_empty() && timeout.is_some_and(|timeout| idle >= timeout);
-            let may_be_at_end = ends
-                .as_ref()
-                .is_some_and(|ends| ends.may_be_reached(&records));
-            if let Some(ends) = ends.as_ref().filter(|_| !self.has_group) {
-                records.retain(|record| ends.admit(record));
-            }
-            if !self.write(&records).await? {
-                return Ok(false);
-            }
-            let is_at_end = match &mut ends {
-                Some(ends) => may_be_at_end && ends.are_reached(self.consumer).await?,
-                None => false,
-            };
-            if is_at_end || is_timed_out {
-                break;
-            }
-        }
-        Ok(true)
-    }
-
-    /// Returns `None` after an error that is skipped.
-    async fn poll(&self, wait: Duration) -> Result<Option<Vec<ConsumerRecord>>, ClientError> {
-        match self.consumer.poll(wait).await {
-            Err(error) if self.arguments.skip_message_on_error => {
-                self.skip(&error).await.map(|()| None)
-            }
-            records => records.map(Some),
-        }
-    }
-
-    /// Writes records up to `--max-messages`. Returns `false` if standard output was closed.
-    async fn write(&self, records: &[ConsumerRecord]) -> Result<bool, Failure> {
-        self.is_printing.set(true);
-        let mut output = BufWriter::with_capacity(1 << 16, std::io::stdout().lock());
-        for record in records {
-            if Some(self.count.get()) == self.arguments.max_messages {
-                break;
-            }
-            let readable = self.formatter.decode(record, self.filter.is_some()).await?;
-            if self
-                .filter
-                .as_ref()
-                .is_some_and(|it| !it.matches(record, Part::BOTH.map(|part| readable.bytes(part))))
-            {
-                continue;
-            }
-            if !is_still_open(self.formatter.write(&readable, None, &mut output))? {
-                return Ok(false);
-            }
-            self.count.set(self.count.get() + 1);
-        }
-        self.is_printing.set(false);
-        Ok(is_still_open(output.flush())?)
-    }
-
-    /// Reports an error, or moves past a corrupt offset. Adjacent corrupt offsets get one warning.
-    async fn skip(&self, error: &ClientError) -> Result<(), ClientError> {
-        let ClientError::Refused {
-            code: ErrorCode::CorruptMessage,
-            message: Some(message),
-        } = error
-        else {
-            super::warn(&error.to_string());
-            return Ok(());
-        };
-        let assigned = self.consumer.assignment().await?.into_iter();
-        for partition in assigned.filter(|it| message.starts_with(&format!("{it}: "))) {
-            let position = self.consumer.position(&partition).await?;
-            // An error that was queued before the last seek names an earlier offset.
-            if !message.contains(&format!(" offset {position}: ")) {
-                continue;
-            }
-            self.consumer.seek(&partition, position + 1).await?;
-            let next = Some((partition.clone(), position + 1));
-            if self.next_corrupt.replace(next) != Some((partition.clone(), position)) {
-                super::warn(&format!(
-                    "{partition}: skipping corrupt records from offset {position}"
-                ));
-            }
         }
         Ok(())
     }

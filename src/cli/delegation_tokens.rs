@@ -40,13 +40,13 @@ pub(super) struct TokensArguments {
     #[arg(long)]
     hmac: Option<String>,
     /// With --create, the maximum lifetime in milliseconds; -1 uses the brokers' maximum
-    #[arg(long, value_name = "MS", default_value_t = -1)]
+    #[arg(long, value_name = "MS", default_value_t = -1, value_parser = crate::typed_values::milliseconds::<i64>)]
     max_life_time_period: i64,
     /// With --renew, the renewal period in milliseconds; -1 uses the brokers' maximum
-    #[arg(long, value_name = "MS", default_value_t = -1)]
+    #[arg(long, value_name = "MS", default_value_t = -1, value_parser = crate::typed_values::milliseconds::<i64>)]
     renew_time_period: i64,
     /// With --expire, the delay in milliseconds; -1 expires the token immediately
-    #[arg(long, value_name = "MS", default_value_t = -1)]
+    #[arg(long, value_name = "MS", default_value_t = -1, value_parser = crate::typed_values::milliseconds::<i64>)]
     expiry_time_period: i64,
     #[command(flatten)]
     session: SessionArguments,

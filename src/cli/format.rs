@@ -48,7 +48,7 @@ pub(super) struct FormatArguments {
     #[arg(short = 'f', long, value_name = "NAME=LEVEL")]
     feature: Vec<String>,
     /// Initial voters, which must match controller.quorum.voters
-    #[arg(short = 'I', long, value_name = "ID@HOST:PORT:DIRECTORY", value_delimiter = ',', conflicts_with_all = ["standalone", "no_initial_controllers"])]
+    #[arg(short = 'I', long, value_name = "ID@HOST:PORT:DIRECTORY", value_delimiter = ',', conflicts_with_all = ["standalone", "no_initial_controllers"], value_parser = crate::typed_values::list_entry::<String>)]
     initial_controllers: Vec<String>,
     /// Accepted for compatibility; the voters come from the configuration
     #[arg(short = 's', long, hide = true)]

@@ -63,7 +63,7 @@ pub(super) struct CommonArguments {
     members: bool,
     /// With --describe, show the group state. With --list, add a state column and optionally filter
     /// by these states
-    #[arg(long, group = "view", value_name = "STATES", num_args = 0..=1, default_missing_value = "", value_delimiter = ',')]
+    #[arg(long, group = "view", value_name = "STATES", num_args = 0..=1, default_missing_value = "", value_delimiter = ',', value_parser = crate::typed_values::list_entry::<String>)]
     state: Option<Vec<String>>,
     /// With --describe, also show the age of the oldest unread record; needs Read permission on the
     /// topics
@@ -73,7 +73,7 @@ pub(super) struct CommonArguments {
     #[arg(long)]
     verbose: bool,
     /// Timeout for each operation, in milliseconds
-    #[arg(long, value_name = "MS", default_value_t = 30_000)]
+    #[arg(long, value_name = "MS", default_value_t = 30_000, value_parser = crate::typed_values::milliseconds::<u64>)]
     timeout: u64,
     #[command(flatten)]
     reset: reset::ResetArguments,
@@ -252,7 +252,7 @@ async fn partitions(
             whole.push(text.clone());
             continue;
         };
-        for number in numbers.split(',') {
+        for number in numbers.split(',').map(str::trim) {
             let number = number
                 .trim()
                 .parse()

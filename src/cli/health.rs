@@ -23,7 +23,7 @@ pub(super) struct HealthArguments {
     #[arg(long, value_name = "ID")]
     broker: Option<i32>,
     /// Repeat the check until it passes, for at most this long
-    #[arg(long, value_name = "SECONDS", default_value_t = 0)]
+    #[arg(long, value_name = "SECONDS", default_value_t = 0, value_parser = crate::typed_values::seconds::<u32>)]
     wait: u32,
     /// Comma-separated kinds of problems that do not fail the check
     #[arg(long, value_name = "KINDS", value_delimiter = ',', value_parser = PossibleValuesParser::new(Kind::ignorable_names()))]
@@ -101,6 +101,13 @@ impl HealthArguments {
             session.print_json(&value);
         } else {
             session.print(&node.map_or_else(|| health.to_string(), ToString::to_string));
+            let problems = node.map_or(&health.problems, |node| &node.stop_blockers);
+            if let Some(problem) = problems.iter().find(|problem| !problem.runbook.is_empty()) {
+                session.note(&format!(
+                    "To read a runbook, run: milena runbook {}",
+                    problem.kind
+                ));
+            }
         }
         if has_passed {
             Ok(())

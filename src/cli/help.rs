@@ -12,7 +12,7 @@ const GROUPS: &[(&str, &str)] = &[
     ("Groups and transactions", "groups share-groups streams-groups transactions"),
     ("Configuration and security", "configs acls delegation-tokens client-metrics"),
     ("Operate a cluster", "brokers balance replicate reassign elect-leaders mirrors quorum features"),
-    ("Investigate", "why log-dirs shell dump-log broker-api-versions"),
+    ("Investigate", "why runbook log-dirs shell dump-log broker-api-versions"),
     ("Test", "perf verifiable-producer verifiable-consumer"),
     ("Set up the command line", "profiles completions man-pages link-scripts version"),
 ];

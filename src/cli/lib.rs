@@ -48,6 +48,7 @@ mod reassign;
 mod recover_quorum;
 mod registry;
 mod restore;
+mod runbook;
 mod schemas;
 mod scrub;
 mod selection;
@@ -66,6 +67,7 @@ mod table;
 mod terminal;
 mod topics;
 mod transactions;
+mod typed_values;
 mod users;
 mod verifiable;
 mod verify_bucket;
@@ -133,9 +135,9 @@ enum Command {
     Offsets(Box<offsets::OffsetsArguments>),
     /// Delete the records before a given offset.
     DeleteRecords(Box<delete_records::DeleteRecordsArguments>),
-    /// Produce records from standard input.
+    /// Produce records from standard input, or from a file of lines, CSV or JSON.
     Produce(Box<produce::ProduceArguments>),
-    /// Consume records and print them to standard output.
+    /// Print, search, count and export records.
     Consume(Box<consume::ConsumeArguments>),
     /// Consume records as a member of a share group, and print them to standard output.
     ShareConsume(Box<share_consume::ShareConsumeArguments>),
@@ -182,6 +184,8 @@ enum Command {
     Shell(Box<shell::ShellArguments>),
     /// Explain the state and recent history of a group, partition or transaction.
     Why(Box<why::WhyArguments>),
+    /// Print the steps that resolve a problem which the health check has reported.
+    Runbook(runbook::RunbookArguments),
     /// Print the contents of log segment, index and snapshot files.
     DumpLog(Box<dump_log::DumpLogArguments>),
     /// Save the address and login of a cluster under a name.
@@ -399,6 +403,7 @@ fn run(arguments: Arguments) -> ExitCode {
         Some(Command::BrokerApiVersions(arguments)) => api_versions::run(&arguments),
         Some(Command::Shell(arguments)) => shell::run(&arguments),
         Some(Command::Why(arguments)) => why::run(&arguments),
+        Some(Command::Runbook(arguments)) => runbook::run(&arguments),
         Some(Command::DumpLog(arguments)) => dump_log::run(&arguments),
         Some(Command::Profiles(arguments)) => profiles::run(&arguments),
         Some(Command::Completions { shell }) => complete(shell),

@@ -21,10 +21,10 @@ pub(super) struct LogDirsArguments {
     #[arg(long, conflicts_with_all = ["describe", "list_strays", "remove_strays"])]
     scrub: bool,
     /// Comma-separated broker IDs to query [default: all]
-    #[arg(long, value_name = "IDS", value_delimiter = ',')]
+    #[arg(long, value_name = "IDS", value_delimiter = ',', value_parser = crate::typed_values::list_entry::<i32>)]
     broker_list: Vec<i32>,
     /// Comma-separated topics to show or to scrub [default: all]
-    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+    #[arg(long, value_name = "NAMES", value_delimiter = ',', value_parser = crate::typed_values::list_entry::<String>)]
     topic_list: Vec<String>,
     #[command(flatten)]
     strays: StrayArguments,

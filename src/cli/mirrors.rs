@@ -98,7 +98,7 @@ pub(super) struct MirrorsArguments {
     #[arg(long)]
     force: bool,
     /// How long to wait, in milliseconds
-    #[arg(long, value_name = "MS", default_value_t = 120_000)]
+    #[arg(long, value_name = "MS", default_value_t = 120_000, value_parser = crate::typed_values::milliseconds::<u32>)]
     timeout: u32,
     #[command(flatten)]
     session: SessionArguments,

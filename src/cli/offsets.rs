@@ -9,7 +9,9 @@ use serde_json::{Value, json};
 
 use super::selection::select;
 use super::session::{self, Done, SessionArguments};
+use crate::typed_values;
 use milena_client::{IsolationLevel, OffsetSpec};
+use milena_settings::properties::list_entries;
 use milena_wire::model::{Timestamp, TopicPartition};
 
 /// The arguments of `milena offsets`.
@@ -19,14 +21,15 @@ pub(super) struct OffsetsArguments {
     #[arg(short, long, value_name = "NAME")]
     topic: Option<String>,
     /// Comma-separated partitions [default: all]
-    #[arg(long, value_name = "NUMBERS", value_delimiter = ',')]
+    #[arg(long, value_name = "NUMBERS", value_delimiter = ',', value_parser = crate::typed_values::list_entry::<i32>)]
     partitions: Vec<i32>,
     /// Comma-separated topics with optional partitions or ranges, as in
     /// orders:1,payments:0-3,audit. The end of a range is exclusive
     #[arg(long, value_name = "LIST", conflicts_with_all = ["topic", "partitions"])]
     topic_partitions: Option<String>,
     /// Offset to look up: earliest, latest, max-timestamp, earliest-local, latest-tiered,
-    /// earliest-pending-upload, or a timestamp in milliseconds since the Unix epoch
+    /// earliest-pending-upload, a time such as 2026-01-31T12:00, an age such as 2h, or
+    /// milliseconds since 1970
     #[arg(long, value_name = "WHEN", default_value = "latest", allow_hyphen_values = true, value_parser = offset_spec)]
     time: OffsetSpec,
     /// Exclude internal topics
@@ -44,14 +47,11 @@ fn offset_spec(text: &str) -> Result<OffsetSpec, String> {
         "earliest-local" | "-4" => OffsetSpec::EarliestLocal,
         "latest-tiered" | "-5" => OffsetSpec::LatestTiered,
         "earliest-pending-upload" | "-6" => OffsetSpec::EarliestPendingUpload,
-        _ => {
-            let time = text
-                .parse()
-                .ok()
-                .filter(|time| *time >= 0)
-                .ok_or("expected a keyword such as latest, or a timestamp in milliseconds")?;
-            OffsetSpec::ForTimestamp(Timestamp(time))
-        }
+        _ => OffsetSpec::ForTimestamp(match text.parse() {
+            Ok(ms @ 0..) => Timestamp(ms),
+            _ => typed_values::time(text)
+                .map_err(|error| format!("{error} Keywords such as latest work too."))?,
+        }),
     })
 }
 
@@ -101,7 +101,7 @@ type Rules = Vec<(String, Range<i32>)>;
 impl OffsetsArguments {
     fn rules(&self) -> Result<Rules, String> {
         match &self.topic_partitions {
-            Some(text) => text.split(',').map(rule).collect(),
+            Some(text) => list_entries(text).map(rule).collect(),
             None => {
                 let topic = self.topic.as_deref().unwrap_or(".*");
                 Ok(vec![(topic.to_owned(), 0..i32::MAX)])

@@ -9,6 +9,7 @@ use clap::parser::ValueSource;
 use clap::{ArgMatches, Command};
 
 const GROUPS: &str = "groups share-groups streams-groups";
+const RECORD_FORMATS: &str = "--output=csv --output=decoded-json";
 
 /// The commands, the action that they take if none is given, and the options of which one must be
 /// present for that. The first row that matches applies.
@@ -69,10 +70,10 @@ const SCOPES: &[(&str, &str, &str)] = &[
     ("mirrors", "--group", "--move"),
     ("mirrors", "--force", "--start --recover --stop"),
     ("mirrors", "--timeout", "--start --move --promote --stop --verify"),
-    ("produce", "--ignore-partitions --new-timestamps", "--input=json"),
+    ("produce", "--ignore-partitions --new-timestamps", "--input=json --input=csv --file"),
     ("produce", "--key-version --key-message", "--key-schema"),
     ("produce", "--value-version --value-message", "--value-schema"),
-    ("produce", "--registry", "--key-schema --value-schema"),
+    ("produce", "--registry", "--key-schema --value-schema --input=csv --input=documents --input=jsonl --file"),
     ("quorum", "--human-readable", "--replication"),
     ("reassign", "--reassignment-json-file", "--execute --verify --cancel"),
     ("reassign", "--topics-to-move-json-file --broker-list --disable-rack-aware", "--generate"),
@@ -84,6 +85,7 @@ const SCOPES: &[(&str, &str, &str)] = &[
     ("serve", "--console", "--ephemeral"),
     ("topics", "--replication-factor --if-not-exists", "--create"),
     ("topics", "--partitions --replica-assignment --config", "--create --alter"),
+    ("topics", "--dry-run --force", "--delete"),
     ("topics", "--topic-id", "--list --describe"),
     ("topics", "--if-exists --exclude-internal", "--list --describe --alter --delete"),
     ("topics", "--under-replicated-partitions --unavailable-partitions --topics-with-overrides", "--describe"),
@@ -111,6 +113,13 @@ pub(super) fn check(root: &Command, matches: &ArgMatches) -> Result<(), Inapplic
     let name = matches.subcommand_name().unwrap_or("serve");
     let is_command = |commands: &str| commands.split(' ').any(|command| command == name);
     let mut given = given_words(root, matches);
+    if let Some(option) = first_of(RECORD_FORMATS, &given).filter(|_| name != "consume") {
+        return Err(InapplicableOption {
+            option,
+            relation: "applies only to",
+            others: "consume",
+        });
+    }
     let has_action = matches
         .subcommand()
         .is_some_and(|(_, matches)| matches.ids().any(|id| id == "action"));

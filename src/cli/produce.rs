@@ -1,16 +1,20 @@
-//! `milena produce`, the equivalent of `kafka-console-producer.sh`: sends standard input as
-//! records, by default one for each line.
+//! `milena produce`, the equivalent of `kafka-console-producer.sh`: sends standard input or a file
+//! as records, by default one for each line.
 //!
 //! [`input`] reads the lines and [`lines`] parses them. Exit status 0 guarantees that every line
 //! was stored. Each line that failed is reported by its number.
 
 mod encoding;
-pub(super) mod import;
+mod files;
+mod import;
 mod input;
 mod json_splitter;
 mod lines;
+mod values;
 
+use std::cell::Cell;
 use std::collections::VecDeque;
+use std::fs::File;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,29 +23,46 @@ use std::sync::{Arc, mpsc};
 use clap::{Args, ValueEnum};
 
 use self::encoding::{Encoders, SchemaArguments};
+use self::files::FileArguments;
 use self::import::Import;
-use self::input::{Framing, Item};
+use self::input::{Framing, Item, Items};
 use self::lines::LineReader;
 use super::session::{self, Done, Failure, Session, SessionArguments};
 use super::signals::StopSignals;
 use crate::client_properties::properties_of;
+use crate::warn;
+use milena_client::record_json::JsonRecord;
 use milena_client::{ClientError, Destination, Producer};
+use milena_toolkit::csv::BYTE_ORDER_MARK;
+use milena_toolkit::csv::table::Table;
 use milena_wire::record::ProducerRecord;
 use milena_wire::record::schema_id::Part;
 
 /// Ends the message about a line at which the command has stopped.
 const REST_NOT_SENT: &str = "This line and those after it were not sent";
+const NOTHING_SENT: &str = "Nothing was sent";
 
-/// How standard input is divided into records.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
+/// How the input is divided into records.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum InputFormat {
     /// Each line is a record
-    #[default]
     Lines,
-    /// JSON objects as from `milena consume --output json` or `kcat -J`, also in an array
+    /// Each row below the header is a record, whose value is a JSON object
+    Csv,
+    /// Each JSON document is a value: JSON Lines, indented objects, or an array of objects
+    #[value(alias = "jsonl")]
+    Documents,
+    /// Whole records, as from `milena consume --output json` or `kcat -J`, also in an array
     Json,
     /// All of the input is the value of one record
     Whole,
+}
+
+impl InputFormat {
+    /// Whether the input has values with fields, which the topic's schema must encode.
+    fn has_plain_values(self) -> bool {
+        matches!(self, InputFormat::Csv | InputFormat::Documents)
+    }
 }
 
 /// The arguments of `milena produce`.
@@ -50,9 +71,9 @@ pub(super) struct ProduceArguments {
     /// Topic to produce to; created on first use if the brokers allow it
     #[arg(short, long, value_name = "NAME")]
     topic: String,
-    /// Format of standard input
-    #[arg(long, value_enum, default_value_t, value_name = "FORMAT")]
-    input: InputFormat,
+    /// Format of the input [default: lines, or what the extension of the file suggests]
+    #[arg(long, value_enum, value_name = "FORMAT")]
+    input: Option<InputFormat>,
     /// Key of the records that have none in the input
     // These abbreviations would be ambiguous because of --key-schema.
     #[arg(short, long, aliases = ["k", "ke"], value_name = "KEY")]
@@ -60,14 +81,16 @@ pub(super) struct ProduceArguments {
     /// Header to add to each record (repeatable)
     #[arg(short = 'H', long, value_name = "NAME=VALUE", value_parser = header)]
     header: Vec<(String, String)>,
-    /// Partition for all records [default: chosen by key]
+    /// Partition for all records [default: the one that the input names, or else by key as in Java;
+    /// for librdkafka's choice, pass -X partitioner=consistent_random]
     #[arg(short, long, value_name = "NUMBER", value_parser = clap::value_parser!(i32).range(0..))]
     partition: Option<i32>,
-    /// With --input json, choose partitions by key instead of keeping those in the input
+    /// Choose partitions by key instead of keeping those in the input
     #[arg(long)]
     ignore_partitions: bool,
     /// With --input json, give the records the current time instead of their timestamps
-    #[arg(long)]
+    // This abbreviation would be ambiguous because of --no-schema.
+    #[arg(long, alias = "n")]
     new_timestamps: bool,
     /// Take the text before this separator as the key, as in kcat
     #[arg(short = 'K', value_name = "SEPARATOR")]
@@ -89,6 +112,8 @@ pub(super) struct ProduceArguments {
     #[arg(long)]
     sync: bool,
     #[command(flatten)]
+    files: FileArguments,
+    #[command(flatten)]
     schemas: SchemaArguments,
     #[command(flatten)]
     tuning: Tuning,
@@ -104,7 +129,7 @@ struct Tuning {
     #[arg(long, value_name = "ACKS", allow_hyphen_values = true)]
     request_required_acks: Option<String>,
     /// Time to wait for more records before sending a batch (linger.ms)
-    #[arg(long, value_name = "MS")]
+    #[arg(long, value_name = "MS", value_parser = crate::typed_values::milliseconds::<String>)]
     timeout: Option<String>,
     /// Maximum batch size per partition (batch.size)
     #[arg(long, alias = "max-partition-memory-bytes", value_name = "BYTES")]
@@ -113,19 +138,19 @@ struct Tuning {
     #[arg(long, value_name = "BYTES")]
     max_memory_bytes: Option<String>,
     /// Maximum wait for metadata or buffer space (max.block.ms)
-    #[arg(long, value_name = "MS")]
+    #[arg(long, value_name = "MS", value_parser = crate::typed_values::milliseconds::<String>)]
     max_block_ms: Option<String>,
     /// Maximum number of retries per batch (retries)
     #[arg(long, value_name = "COUNT")]
     message_send_max_retries: Option<String>,
     /// Delay before a retry (retry.backoff.ms)
-    #[arg(long, value_name = "MS")]
+    #[arg(long, value_name = "MS", value_parser = crate::typed_values::milliseconds::<String>)]
     retry_backoff_ms: Option<String>,
     /// Timeout for each request (request.timeout.ms)
-    #[arg(long, value_name = "MS")]
+    #[arg(long, value_name = "MS", value_parser = crate::typed_values::milliseconds::<String>)]
     request_timeout_ms: Option<String>,
     /// Interval between metadata refreshes (metadata.max.age.ms)
-    #[arg(long, value_name = "MS")]
+    #[arg(long, value_name = "MS", value_parser = crate::typed_values::milliseconds::<String>)]
     metadata_expiry_ms: Option<String>,
 }
 
@@ -184,21 +209,24 @@ impl ProduceArguments {
 pub(super) fn run(arguments: &ProduceArguments) -> ExitCode {
     session::run(&arguments.session, &[], async |session| {
         let properties = arguments.reader_properties()?;
-        if arguments.input != InputFormat::Lines && !properties.is_empty() {
+        let format = arguments.files.format(arguments.input)?;
+        let file = arguments.files.open()?;
+        if format != InputFormat::Lines && !properties.is_empty() {
             return Err("reader properties apply only to --input lines".into());
         }
         let reader = LineReader::new(&properties)?;
         let producer = session.client.producer(&arguments.settings())?;
         let encoders = &arguments
             .schemas
-            .encoders(session, &arguments.topic)
+            .encoders(session, &arguments.topic, format.has_plain_values())
             .await?;
         let key = arguments
             .key
             .as_ref()
-            .map(|it| encoders.encode(Part::Key, it.as_bytes()))
-            .transpose()?;
-        let import = Import::new(arguments, &session.admin, encoders);
+            .map(|key| encoders.encode(Part::Key, key.as_bytes()))
+            .transpose()
+            .map_err(|error| error.to_string())?;
+        let import = Import::new(arguments, session, format, encoders);
         if let Some(index) = arguments.partition
             && !import.has_partition(index).await?
         {
@@ -206,20 +234,23 @@ pub(super) fn run(arguments: &ProduceArguments) -> ExitCode {
         }
         let sender = LineSender {
             arguments,
+            format,
             encoders,
             default_key: key.as_deref(),
             import,
             reader,
             failures: mpsc::channel(),
             has_failed: Arc::default(),
+            imported: Cell::new(0),
         };
-        sender.run(session, producer).await
+        sender.run(session, producer, file).await
     })
 }
 
 /// Sends lines and collects their failures.
 struct LineSender<'a> {
     arguments: &'a ProduceArguments,
+    format: InputFormat,
     encoders: &'a Encoders,
     default_key: Option<&'a [u8]>,
     import: Import<'a>,
@@ -227,6 +258,14 @@ struct LineSender<'a> {
     /// The numbers of the lines that failed, with their errors.
     failures: (Failures, mpsc::Receiver<(u64, ClientError)>),
     has_failed: Arc<AtomicBool>,
+    imported: Cell<u64>,
+}
+
+/// Input that is ready to be sent.
+enum Source {
+    /// The items that were checked in advance, and the others.
+    Items(VecDeque<Items>, tokio::sync::mpsc::Receiver<Items>),
+    Table(Table),
 }
 
 type Failures = mpsc::Sender<(u64, ClientError)>;
@@ -234,52 +273,16 @@ type Failures = mpsc::Sender<(u64, ClientError)>;
 impl LineSender<'_> {
     /// Sends lines until the input ends or a signal arrives, then flushes. A second signal skips
     /// the flush.
-    async fn run(self, session: &Session, producer: Producer) -> Done {
-        let limit = producer.max_request_size();
-        let (mut checked, mut source) = match self.arguments.input {
-            InputFormat::Lines
-                if self.encoders.applies_to(Part::Value)
-                    && self.reader == LineReader::default() =>
-            {
-                (
-                    VecDeque::new(),
-                    input::read_ahead(limit, Framing::Documents),
-                )
-            }
-            InputFormat::Lines => (VecDeque::new(), input::read_ahead(limit, Framing::Lines)),
-            InputFormat::Json => self.import.open(limit).await?,
-            InputFormat::Whole => (VecDeque::new(), input::read_whole(limit)),
-        };
+    async fn run(self, session: &Session, producer: Producer, file: File) -> Done {
+        let source = self
+            .open(session, file, producer.max_request_size())
+            .await?;
         let mut signals = StopSignals::listen()
             .map_err(|error| format!("cannot install signal handlers: {error}"))?;
-        let mut stopped = None;
-        let input_error = loop {
-            let next = async {
-                let items = match checked.pop_front() {
-                    None => source.recv().await,
-                    items => items,
-                };
-                let Some(items) = items else {
-                    return Ok(false);
-                };
-                for item in items.map_err(|error| format!("{error}. The rest was not sent"))? {
-                    self.send(&producer, &item).await?;
-                }
-                Ok(true)
-            };
-            let next: Result<bool, Failure> = tokio::select! {
-                biased;
-                (_, status) = signals.next() => {
-                    stopped = Some(status);
-                    break None;
-                }
-                next = next => next,
-            };
-            match next {
-                Ok(true) => {}
-                Ok(false) => break None,
-                Err(failure) => break Some(failure),
-            }
+        let sent = tokio::select! {
+            biased;
+            (_, status) = signals.next() => Err(Failure::stopped(status)),
+            sent = self.send_all(&producer, source) => sent,
         };
         // An error from `close` duplicates one of the per-line failures, so it is reported only if
         // there are none.
@@ -296,21 +299,94 @@ impl LineSender<'_> {
         }
         if failed.is_empty() {
             closed?;
+            if sent.is_ok() && self.format.has_plain_values() {
+                session.note(&format!(
+                    "Produced a total of {} records",
+                    self.imported.get()
+                ));
+            }
         }
-        match (input_error, stopped) {
-            (Some(failure), _) => Err(failure),
-            (None, Some(status)) => Err(Failure::stopped(status)),
-            (None, None) => Ok(()),
+        sent
+    }
+
+    /// Starts to read, and checks as much of the input as its format allows.
+    async fn open(&self, session: &Session, file: File, limit: usize) -> Result<Source, Failure> {
+        let unchecked = |receiver| Source::Items(VecDeque::new(), receiver);
+        Ok(match self.format {
+            InputFormat::Lines
+                if self.encoders.applies_to(Part::Value)
+                    && self.reader == LineReader::default() =>
+            {
+                unchecked(input::read_ahead(file, limit, Framing::Documents))
+            }
+            InputFormat::Lines => unchecked(input::read_ahead(file, limit, Framing::Lines)),
+            InputFormat::Whole => unchecked(input::read_whole(file, limit)),
+            InputFormat::Json | InputFormat::Documents => {
+                let (checked, receiver) = self.import.open(file, limit).await?;
+                Source::Items(checked, receiver)
+            }
+            InputFormat::Csv => {
+                let table = self.arguments.files.read_table(file);
+                let table = table.map_err(|error| format!("{error}. {NOTHING_SENT}"))?;
+                for note in table.notes(!self.encoders.applies_to(Part::Value)) {
+                    session.note(&format!("note: {note}"));
+                }
+                for row in table.rows() {
+                    self.import.row(row, NOTHING_SENT).await?;
+                }
+                Source::Table(table)
+            }
+        })
+    }
+
+    async fn send_all(&self, producer: &Producer, source: Source) -> Done {
+        match source {
+            Source::Items(mut checked, mut receiver) => loop {
+                let items = match checked.pop_front() {
+                    None => receiver.recv().await,
+                    items => items,
+                };
+                let Some(items) = items else {
+                    return Ok(());
+                };
+                for item in items.map_err(|error| format!("{error}. The rest was not sent"))? {
+                    self.send(producer, &item).await?;
+                }
+            },
+            Source::Table(table) => {
+                for row in table.rows() {
+                    let (record, line) = self.import.row(row, REST_NOT_SENT).await?;
+                    self.send_imported(producer, &record, line).await?;
+                    // This lets a signal through.
+                    tokio::task::coop::consume_budget().await;
+                }
+                Ok(())
+            }
         }
     }
 
     async fn send(&self, producer: &Producer, item: &Item) -> Done {
         let number = item.line;
-        if self.arguments.input == InputFormat::Json {
-            return self.send_json(producer, item).await;
+        if matches!(self.format, InputFormat::Json | InputFormat::Documents) {
+            return match self.import.item(item, REST_NOT_SENT).await? {
+                Some(record) => self.send_imported(producer, &record, number).await,
+                None => Ok(()),
+            };
+        }
+        let start = item
+            .bytes
+            .strip_prefix(BYTE_ORDER_MARK.as_bytes())
+            .unwrap_or(&item.bytes);
+        if self.arguments.input.is_none()
+            && number == 1
+            && matches!(start.trim_ascii(), b"[" | b"{")
+        {
+            warn(
+                "each line is sent as a record; for one record per JSON document, pass --input documents",
+            );
         }
         // A blank line is not JSON, and files often end with one.
-        if self.arguments.input == InputFormat::Lines
+        if self.format == InputFormat::Lines
             && self.encoders.applies_to(Part::Value)
             && item.bytes.trim_ascii().is_empty()
         {
@@ -336,15 +412,13 @@ impl LineSender<'_> {
             .await
     }
 
-    async fn send_json(&self, producer: &Producer, item: &Item) -> Done {
+    async fn send_imported(&self, producer: &Producer, record: &JsonRecord, line: u64) -> Done {
         // An import that skipped a record could not be resumed without duplicates.
         if self.has_failed.load(Ordering::Relaxed) {
-            return Err(format!("line {} and those after it were not sent", item.line).into());
+            return Err(format!("line {line} and those after it were not sent").into());
         }
-        let Some(parsed) = self.import.parse(item).await? else {
-            return Ok(());
-        };
-        self.send_record(producer, parsed.partition, parsed.record(), item.line)
+        self.imported.update(|count| count + 1);
+        self.send_record(producer, record.partition, record.record(), line)
             .await
     }
 

@@ -50,7 +50,7 @@ pub(super) struct ReassignArguments {
     #[arg(long, value_name = "FILE")]
     topics_to_move_json_file: Option<PathBuf>,
     /// With --generate, the comma-separated IDs of the target brokers
-    #[arg(long, value_name = "IDS", value_delimiter = ',')]
+    #[arg(long, value_name = "IDS", value_delimiter = ',', value_parser = crate::typed_values::list_entry::<i32>)]
     broker_list: Vec<i32>,
     /// Start even if other reassignments are in progress
     #[arg(long)]
@@ -59,7 +59,7 @@ pub(super) struct ReassignArguments {
     #[arg(long)]
     disallow_replication_factor_change: bool,
     /// Maximum wait, in milliseconds, for log directory moves to start
-    #[arg(long, value_name = "MS", default_value_t = 10_000)]
+    #[arg(long, value_name = "MS", default_value_t = 10_000, value_parser = crate::typed_values::milliseconds::<u64>)]
     timeout: u64,
     /// Ignore broker racks when generating a reassignment
     #[arg(long)]

@@ -3,6 +3,7 @@
 use regex::bytes::RegexBuilder;
 
 use milena_config::nearest;
+use milena_patterns::name_list;
 
 /// Returns the name that equals `text` or, failing that, all names that match it as a regular
 /// expression. A comma in the pattern means "or".
@@ -10,7 +11,7 @@ pub(super) fn select(names: Vec<String>, text: &str) -> Result<Vec<String>, Stri
     if names.iter().any(|name| name == text) {
         return Ok(vec![text.to_owned()]);
     }
-    let pattern = text.trim().trim_matches(['"', '\'']).replace(',', "|");
+    let pattern = name_list::to_pattern(text.trim().trim_matches(['"', '\'']));
     let pattern = RegexBuilder::new(&format!("^(?:{pattern})$"))
         .unicode(false)
         .build()
@@ -44,6 +45,7 @@ mod tests {
         assert_eq!(selected("a.b"), ["a.b"]);
         assert_eq!(selected("a.*"), ["a.b", "axb"]);
         assert_eq!(selected("letters,axb"), ["axb", "letters"]);
+        assert_eq!(selected("axb, let{1,2}ers"), ["axb", "letters"]);
         assert_eq!(selected("letter"), [""; 0]);
         assert!(select(Vec::new(), "(").is_err());
     }

@@ -119,6 +119,11 @@ pub(super) enum Format {
     Text,
     /// JSON
     Json,
+    /// Only `consume` has the following formats, and lists them in its help.
+    #[value(hide = true)]
+    DecodedJson,
+    #[value(hide = true)]
+    Csv,
 }
 
 /// The message and exit status of a command that ends early.
@@ -486,6 +491,10 @@ impl Session {
     /// Returns whether the session is connected to controllers instead of brokers.
     pub(super) fn is_to_controllers(&self) -> bool {
         !self.has_setting(SERVERS)
+    }
+
+    pub(super) fn format(&self) -> Format {
+        self.format
     }
 
     /// Returns whether `--output json` was given.

@@ -44,7 +44,7 @@ pub(super) struct ShareConsumeArguments {
     #[arg(short = 'n', long, value_name = "COUNT")]
     max_messages: Option<usize>,
     /// Exit if no record arrives within this many milliseconds
-    #[arg(long, value_name = "MS")]
+    #[arg(long, value_name = "MS", value_parser = crate::typed_values::milliseconds::<u64>)]
     timeout_ms: Option<u64>,
     #[command(flatten)]
     formatting: FormatterArguments,
@@ -55,7 +55,7 @@ pub(super) struct ShareConsumeArguments {
 /// Runs `milena share-consume`.
 pub(super) fn run(arguments: &ShareConsumeArguments) -> ExitCode {
     session::run_consumer(&arguments.session, arguments.timeout_ms, async |session| {
-        let formatter = arguments.formatting.formatter(session, false)?;
+        let formatter = arguments.formatting.formatter(session, false, None)?;
         if !session.has_setting(AUTO_CREATE) {
             require_topic(session, &arguments.topic).await?;
         }

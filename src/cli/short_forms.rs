@@ -11,13 +11,14 @@ use super::kafka_scripts::find_option;
 
 const GROUP_ACTIONS: &str = "list describe delete reset-offsets delete-offsets";
 
-/// The commands, their actions, and the option whose value may be given alone.
+/// The commands, their actions, and the options whose values may be given alone, in order. Further
+/// values belong to the last one.
 const FORMS: &[(&str, &str, &str)] = &[
     ("topics", "list create describe alter delete", "topic"),
     ("groups", GROUP_ACTIONS, "group"),
     ("share-groups", GROUP_ACTIONS, "group"),
     ("streams-groups", GROUP_ACTIONS, "group"),
-    ("produce", "", "topic"),
+    ("produce", "", "topic file"),
     ("consume", "", "topic"),
     ("share-consume", "", "topic"),
     ("offsets", "", "topic"),
@@ -26,7 +27,10 @@ const FORMS: &[(&str, &str, &str)] = &[
 /// Adds the short form to the usage of each command that has one.
 pub(super) fn describe(root: Command) -> Command {
     FORMS.iter().fold(root, |root, (name, actions, operand)| {
-        let operand = operand.to_uppercase();
+        let operand = match operand.to_uppercase().split_once(' ') {
+            Some((required, optional)) => format!("{required} [{optional}]"),
+            None => operand.to_uppercase(),
+        };
         let short = match actions.replace(' ', "|").as_str() {
             "" => operand,
             actions => format!("{actions} [{operand}]"),
@@ -41,7 +45,7 @@ pub(super) fn describe(root: Command) -> Command {
 pub(super) fn expand(words: &mut Vec<OsString>, root: &Command) -> Result<(), String> {
     let name = words.get(1).cloned().unwrap_or_default();
     let form = FORMS.iter().find(|(command, ..)| name == *command);
-    let (Some((name, actions, operand)), Some(command)) = (form, root.find_subcommand(&name))
+    let (Some((name, actions, operands)), Some(command)) = (form, root.find_subcommand(&name))
     else {
         return Ok(());
     };
@@ -54,6 +58,14 @@ pub(super) fn expand(words: &mut Vec<OsString>, root: &Command) -> Result<(), St
         option.and_then(Arg::get_long).is_some_and(is_action)
     };
     let mut needs_action = !actions.is_empty() && !words.iter().any(is_action_option);
+    let last_operand = operands.rsplit(' ').next().unwrap_or_default();
+    let is_given = |operand: &&str| {
+        let names =
+            |word: &OsString| option_of(command, word).and_then(Arg::get_long) == Some(operand);
+        words[2..].iter().any(names)
+    };
+    let mut operands =
+        Vec::from_iter(operands.split(' ').filter(|operand| !is_given(operand))).into_iter();
     let mut rest = words.split_off(2).into_iter().peekable();
     let mut are_options_over = false;
     while let Some(word) = rest.next() {
@@ -67,6 +79,7 @@ pub(super) fn expand(words: &mut Vec<OsString>, root: &Command) -> Result<(), St
                 words.extend(rest.next_if(|next| !next.to_string_lossy().starts_with('-')));
             }
         } else if !std::mem::take(&mut needs_action) {
+            let operand = operands.next().unwrap_or(last_operand);
             let mut option = OsString::from(format!("--{operand}="));
             option.push(word);
             words.push(option);
@@ -80,6 +93,22 @@ pub(super) fn expand(words: &mut Vec<OsString>, root: &Command) -> Result<(), St
         }
     }
     Ok(())
+}
+
+/// Returns the option that a word starts with.
+fn option_of<'a>(command: &'a Command, word: &OsString) -> Option<&'a Arg> {
+    let word = word.to_str()?.strip_prefix('-')?;
+    match word.strip_prefix('-') {
+        Some(long) => find_option(
+            command,
+            long.split('=').next().filter(|name| !name.is_empty())?,
+        ),
+        None => command.get_arguments().find(|option| {
+            option
+                .get_short()
+                .is_some_and(|short| word.starts_with(short))
+        }),
+    }
 }
 
 /// Returns whether the next word may be the value of this one. An unknown option is assumed to
@@ -138,6 +167,8 @@ mod tests {
                 "produce -H a=b orders -p0",
                 "produce -H a=b --topic=orders -p0",
             ),
+            ("produce a a.csv", "produce --topic=a --file=a.csv"),
+            ("produce a.csv -t a", "produce --file=a.csv -t a"),
             (
                 "consume --until-end orders",
                 "consume --until-end --topic=orders",

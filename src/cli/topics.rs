@@ -8,11 +8,13 @@ use serde_json::{Value, json};
 
 use super::selection::{missing, select};
 use super::session::{self, Done, Failure, Session, SessionArguments};
+use crate::kafka_scripts::is_running_as_script;
+use crate::terminal::{confirm, is_interactive};
 use milena_client::{
     AlterConfigOp, ClientError, ConfigEntry, ConfigResource, ConfigResourceType, ConfigSource,
     NewPartitions, NewTopic, PartitionReassignment, TopicDescription, TopicPartitionInfo,
 };
-use milena_console::in_base_unit;
+use milena_toolkit::units::in_base_unit;
 use milena_wire::CollectTree as _;
 use milena_wire::model::{
     BrokerId, ErrorCode, TopicPartition, has_collision_characters, validate_topic_name,
@@ -63,6 +65,12 @@ pub(super) struct TopicsArguments {
     /// Succeed if no matching topic exists
     #[arg(long)]
     if_exists: bool,
+    /// With --delete, only list the topics that would be deleted
+    #[arg(long)]
+    dry_run: bool,
+    /// With --delete, do not ask on a terminal before deleting the topics that match a pattern
+    #[arg(long, short = 'y', alias = "yes")]
+    force: bool,
     /// Exclude internal topics
     #[arg(long)]
     exclude_internal: bool,
@@ -113,19 +121,19 @@ pub(super) fn run(arguments: &TopicsArguments) -> ExitCode {
             session.warn_if_stale().await;
             return Ok(());
         }
-        let names = chosen(session, arguments).await?;
-        if session.is_json() {
-            session.print_json(&json!(names));
-        } else {
-            session.print(
-                &names
-                    .iter()
-                    .map(|name| format!("{name}\n"))
-                    .collect::<String>(),
-            );
-        }
+        print_names(session, &chosen(session, arguments).await?);
         Ok(())
     })
+}
+
+fn print_names(session: &Session, names: &[String]) {
+    if session.is_json() {
+        session.print_json(&json!(names));
+    } else {
+        session.print(&String::from_iter(
+            names.iter().map(|name| format!("{name}\n")),
+        ));
+    }
 }
 
 impl TopicsArguments {
@@ -141,7 +149,7 @@ impl TopicsArguments {
             })?;
             Ok((
                 key.trim().to_owned(),
-                in_base_unit(key.trim(), value.trim())?,
+                in_base_unit(key.trim(), value.trim()).map_err(|error| error.to_string())?,
             ))
         };
         self.config.iter().map(parse).collect()
@@ -317,13 +325,33 @@ async fn add_partitions(
 async fn delete(session: &Session, arguments: &TopicsArguments) -> Done {
     arguments.topics()?;
     let names = chosen(session, arguments).await?;
+    if arguments.dry_run {
+        print_names(session, &names);
+        session.note("dry run: nothing was deleted");
+        return Ok(());
+    }
     if names.is_empty() {
         return Ok(());
     }
     session.name_cluster();
+    let has_pattern = names.iter().any(|name| !arguments.topic.contains(name));
+    // Scripts for Kafka's tool expect neither a question nor output.
+    let is_talkative = (has_pattern || is_interactive()) && !is_running_as_script();
+    if has_pattern && is_talkative && is_interactive() && !arguments.force {
+        session.note(&names.join("\n"));
+        let question = match names.len() {
+            1 => "Delete this topic and all its records?".to_owned(),
+            count => format!("Delete these {count} topics and all their records?"),
+        };
+        if !confirm(&question) {
+            return Err("nothing was deleted".into());
+        }
+    }
     for (name, deleted) in session.admin.delete_topics(names).await? {
-        if let Err(error) = deleted {
-            session.failed(name, &error);
+        match deleted {
+            Ok(()) if is_talkative => session.note(&format!("Deleted topic {name}.")),
+            Ok(()) => {}
+            Err(error) => session.failed(name, &error),
         }
     }
     Ok(())

@@ -44,7 +44,7 @@ enum Action {
     /// List transactional IDs and their states.
     List {
         /// List only transactions that have been open for longer than this many milliseconds
-        #[arg(long, value_name = "MS", allow_hyphen_values = true)]
+        #[arg(long, value_name = "MS", allow_hyphen_values = true, value_parser = crate::typed_values::milliseconds::<i64>)]
         duration_filter: Option<i64>,
         /// List only transactional IDs that match this regular expression
         #[arg(long, value_name = "PATTERN")]

@@ -4,6 +4,7 @@
 //! Invariant: no byte is lost. Bytes are a string if they are valid UTF-8, and otherwise
 //! `{"base64": "…"}`.
 
+use bytes::Bytes;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
@@ -13,7 +14,7 @@ use milena_wire::record::schema_id::Part;
 use milena_wire::record::{ConsumerRecord, ProducerRecord};
 
 /// The beginning of the message with which a failed export ends.
-const INCOMPLETE: &str = "The export is incomplete.";
+pub const INCOMPLETE: &str = "The export is incomplete.";
 /// The fields other than the value and the timestamp. Only the first three are used.
 const FIELDS: &[&str] = &[
     "key",
@@ -42,20 +43,37 @@ fn bytes_to_json(bytes: Option<&[u8]>, is_text: fn(&str) -> bool) -> Value {
     }
 }
 
+/// Text with a zero byte is probably binary data, which many programs cannot read as a string.
+fn is_exported_as_text(text: &str) -> bool {
+    !text.contains('\0')
+}
+
+fn headers_to_json(record: &ConsumerRecord, is_text: fn(&str) -> bool) -> Value {
+    let pair = |(name, value): &(String, Option<Bytes>)| {
+        json!([name, bytes_to_json(value.as_deref(), is_text)])
+    };
+    record.headers.iter().map(pair).collect()
+}
+
+/// Converts a key, value or header value as in [`export_line`].
+pub fn export_bytes(bytes: Option<&[u8]>) -> Value {
+    bytes_to_json(bytes, is_exported_as_text)
+}
+
+/// Converts the headers as in [`export_line`].
+pub fn export_headers(record: &ConsumerRecord) -> Value {
+    headers_to_json(record, is_exported_as_text)
+}
+
 fn object(record: &ConsumerRecord, is_text: fn(&str) -> bool) -> Value {
-    let field = |bytes: Option<&[u8]>| bytes_to_json(bytes, is_text);
-    let headers = record
-        .headers
-        .iter()
-        .map(|(name, value)| json!([name, field(value.as_deref())]));
     json!({
         "topic": &*record.topic,
         "partition": record.partition,
         "offset": record.offset.0,
         "timestamp": record.timestamp.0,
-        "key": field(record.key.as_deref()),
-        "value": field(record.value.as_deref()),
-        "headers": headers.collect::<Vec<_>>(),
+        "key": bytes_to_json(record.key.as_deref(), is_text),
+        "value": bytes_to_json(record.value.as_deref(), is_text),
+        "headers": headers_to_json(record, is_text),
     })
 }
 
@@ -67,7 +85,7 @@ pub fn to_json(record: &ConsumerRecord) -> Value {
 /// Formats a record as a line of the console's export, which adds `timestampType` and also uses
 /// Base64 for text with a zero byte.
 pub fn export_line(record: &ConsumerRecord) -> String {
-    let mut line = object(record, |text| !text.contains('\0'));
+    let mut line = object(record, is_exported_as_text);
     line["timestampType"] = format!("{:?}", record.timestamp_type).into();
     format!("{line}\n")
 }
@@ -93,10 +111,14 @@ pub enum JsonError {
     #[error("the export ended with an error, so records are missing: {0}")]
     FailedExport(String),
     /// The line is not an object with a `value`.
-    #[error("expected an object with a \"value\"; to send JSON documents as values, omit --input")]
+    #[error(
+        "expected an object with a \"value\"; to send JSON documents as values, use --input documents"
+    )]
     NoValue,
     /// The object has a field that records do not have.
-    #[error("unknown field {0:?}; the fields are key, value, headers, timestamp and partition")]
+    #[error(
+        "unknown field {0:?}; the fields are key, value, headers, timestamp and partition. To send JSON documents as values, use --input documents"
+    )]
     UnknownField(String),
     /// A field does not have the expected type.
     #[error("\"{0}\" must be {1}")]
@@ -104,14 +126,14 @@ pub enum JsonError {
 }
 
 /// A record that was read from JSON.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct JsonRecord {
     /// The partition, if the line names one.
     pub partition: Option<i32>,
     timestamp: Option<Timestamp>,
-    key: Option<Vec<u8>>,
-    value: Option<Vec<u8>>,
-    headers: Vec<(String, Option<Vec<u8>>)>,
+    pub key: Option<Vec<u8>>,
+    pub value: Option<Vec<u8>>,
+    pub headers: Vec<Header>,
 }
 
 impl JsonRecord {
@@ -262,6 +284,13 @@ fn bytes<'a>(
     }
 }
 
+/// Parses the `key` or the `value` of a record by itself.
+pub fn parse_bytes(part: Part, text: &str) -> Result<Option<Vec<u8>>, JsonError> {
+    bytes(&serde_json::from_str(text)?, part.name(), || {
+        text.as_bytes()
+    })
+}
+
 /// The name and the value of a header.
 pub type Header = (String, Option<Vec<u8>>);
 
@@ -367,7 +396,7 @@ mod tests {
         let error = |line: &[u8]| JsonRecord::parse(line).unwrap_err().to_string();
         assert!(error(b"\xff\xfe{\0").contains("UTF-16"));
         assert!(error(b"{").contains("each record must be one object"));
-        assert!(error(br#"{"name": "Franz"}"#).contains("omit --input"));
+        assert!(error(br#"{"name": "Franz"}"#).contains("--input documents"));
         assert!(error(br#"{"value": "", "keys": ""}"#).contains("\"keys\""));
         assert!(error(br#"{"value": {"base64": "?"}}"#).contains("Base64"));
         assert!(error(br#"{"value": "", "payload": ""}"#).contains("\"payload\""));

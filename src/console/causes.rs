@@ -179,7 +179,11 @@ impl Cause {
                 } }
                 @if !self.finding.runbook.is_empty() { div.muted {
                     @if let Some(since) = self.finding.since { "Since " (since.to_utc_text()) ". " }
-                    "Runbook: " code { (shown(&self.finding.runbook)) }
+                    @match crate::pages::manual::url(&self.finding.runbook) {
+                        Some(url) => a href=(url) { "Runbook" },
+                        // A newer node has named a page that this one lacks.
+                        None => { "Runbook: " code { (shown(&self.finding.runbook)) } },
+                    }
                 } }
                 @if !self.consequences.is_empty() { ul.consequences aria-label="Consequences" {
                     @for finding in &self.consequences { li class=(finding.tone.class()) { (finding.render()) } }

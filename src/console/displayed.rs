@@ -5,6 +5,7 @@ use bytes::Bytes;
 
 use crate::context::Context;
 use milena_client::internal_records::{Fields, InternalTopic};
+use milena_toolkit::record_view::RecordView;
 use milena_wire::model::{CONSUMER_OFFSETS, TRANSACTION_STATE, is_internal};
 use milena_wire::record::ConsumerRecord;
 use milena_wire::record::schema_id::Part;
@@ -12,6 +13,8 @@ use milena_wire::record::schema_id::Part;
 /// A key or a value.
 pub(crate) struct Content {
     pub(crate) bytes: Option<Bytes>,
+    /// Whether `bytes` is JSON that was decoded from the stored bytes.
+    pub(crate) is_decoded: bool,
     /// The format of its schema, and the link to it.
     pub(crate) schema: Option<(&'static str, String)>,
     /// Why it is not decoded, although it seems to have a schema id.
@@ -22,6 +25,7 @@ impl From<Option<Bytes>> for Content {
     fn from(bytes: Option<Bytes>) -> Content {
         Content {
             bytes,
+            is_decoded: false,
             schema: None,
             problem: None,
         }
@@ -34,11 +38,22 @@ pub(crate) struct Displayed {
 }
 
 impl Displayed {
+    /// Returns the record as filters and exports read it.
+    pub(crate) fn view<'a>(&'a self, record: &'a ConsumerRecord) -> RecordView<'a> {
+        let decoded =
+            |content: &'a Content| content.bytes.as_deref().filter(|_| content.is_decoded);
+        RecordView::new(record, [&self.key, &self.value].map(decoded))
+    }
+
     pub(crate) async fn of(cx: &Context, record: &ConsumerRecord) -> Displayed {
         if let Some((key, value)) = decode_internal(record) {
+            let decoded = |json: Option<String>| Content {
+                is_decoded: true,
+                ..json.map(Bytes::from).into()
+            };
             return Displayed {
-                key: Some(key.into()).into(),
-                value: value.map(Bytes::from).into(),
+                key: decoded(Some(key)),
+                value: decoded(value),
             };
         }
         let content = async |part: Part| {

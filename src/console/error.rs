@@ -27,9 +27,20 @@ pub(crate) enum PageError {
     Partial(String),
 }
 
+impl From<milena_toolkit::units::InvalidValue> for PageError {
+    fn from(error: milena_toolkit::units::InvalidValue) -> PageError {
+        PageError::from_input(error)
+    }
+}
+
 impl PageError {
     pub(crate) fn invalid(message: impl Into<String>) -> PageError {
         PageError::Invalid(message.into())
+    }
+
+    /// Converts the error of a parser for what the user has typed.
+    pub(crate) fn from_input(error: impl std::error::Error) -> PageError {
+        PageError::Invalid(error.to_string())
     }
 
     pub(crate) fn status(&self) -> StatusCode {

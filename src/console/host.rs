@@ -63,6 +63,11 @@ pub trait Host {
         name: &str,
     ) -> bool;
 
+    /// Returns the configured groups that list a user.
+    fn groups_of(&self, _user: &Principal) -> Groups {
+        Groups::default()
+    }
+
     /// Returns a broker's advertised `host:port` addresses. The addresses that [`Host::client`] sees
     /// are internal to the process.
     fn addresses(&self, broker: BrokerId) -> Vec<String>;

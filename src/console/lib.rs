@@ -20,6 +20,7 @@ mod history;
 mod host;
 mod layout;
 mod login_throttle;
+pub mod manual;
 mod pages;
 mod params;
 mod proxy;
@@ -34,7 +35,6 @@ mod routes;
 mod sampler;
 mod scan;
 mod sessions;
-mod text_search;
 mod units;
 mod widgets;
 
@@ -59,9 +59,7 @@ pub use host::{
     Caller, GroupLag, Host, IdentityProvider, ImpairedPartition, Impairment, LocalFuture, Login,
     NodeReport, Settings, SignOnError, TopicActivity, TopicLag, TopicSummary,
 };
-pub use record_filter::ContentFilter;
 pub use response::Body;
-pub use units::in_base_unit;
 
 /// The maximum size of a request body.
 pub const REQUEST_BYTES_MAX: usize = 4 << 20;

@@ -9,6 +9,7 @@ pub(crate) mod groups;
 pub(crate) mod health;
 mod lag;
 pub(crate) mod login;
+pub(crate) mod manual;
 pub(crate) mod mirrors;
 pub(crate) mod offset_reset;
 pub(crate) mod overview;
@@ -16,6 +17,8 @@ pub(crate) mod produce;
 pub(crate) mod quotas;
 pub(crate) mod reassignments;
 pub(crate) mod record;
+pub(crate) mod record_exports;
+pub(crate) mod record_skip;
 pub(crate) mod record_streams;
 pub(crate) mod records;
 #[cfg(feature = "registry")]

@@ -4,9 +4,8 @@
 
 use std::str::FromStr;
 
-use chrono::NaiveDateTime;
-
 use crate::error::{PageError, Result};
+use milena_toolkit::time::parse_time;
 use milena_wire::model::{Timestamp, shown};
 
 const PARAMS_MAX: usize = 50_000;
@@ -68,14 +67,9 @@ impl Params {
         self.optional_number(name)?.ok_or_else(|| missing(name))
     }
 
-    /// Parses the value of a `datetime-local` input as UTC.
-    pub(crate) fn time(&self, name: &str) -> Result<Timestamp> {
-        let text = self.required(name)?;
-        NaiveDateTime::parse_from_str(text, "%Y-%m-%dT%H:%M:%S%.f")
-            .or_else(|_| NaiveDateTime::parse_from_str(text, "%Y-%m-%dT%H:%M"))
-            // Negative timestamps have special meanings in ListOffsets.
-            .map(|time| Timestamp(time.and_utc().timestamp_millis().max(0)))
-            .map_err(|_| PageError::invalid("Enter a time such as 2026-01-31T12:00:00."))
+    /// Parses a time in any form that the commands accept. An age counts back from `now`.
+    pub(crate) fn time(&self, name: &str, now: Timestamp) -> Result<Timestamp> {
+        parse_time(self.required(name)?, now).map_err(PageError::from_input)
     }
 
     /// Parses a text area with one `name=value` per line.

@@ -13,7 +13,7 @@ use crate::guard;
 use crate::response::Body;
 
 /// The attributes that may hold a link.
-const LINK_ATTRIBUTES: [&str; 4] = ["href", "src", "action", "data-url"];
+const LINK_ATTRIBUTES: [&str; 5] = ["href", "src", "action", "formaction", "data-url"];
 
 /// Returns the last address that is not a trusted proxy. Each proxy appends its own peer to
 /// `X-Forwarded-For`, so earlier entries may come from the browser.

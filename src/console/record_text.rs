@@ -96,11 +96,25 @@ pub(crate) fn indent_json(text: &str) -> Option<Vec<(Token, String)>> {
             "," => punctuation(format!(",{}", line_break(depth))),
             ":" => punctuation(": ".to_owned()),
             _ if rest.starts_with(':') => (Token::Key, visible(token)),
-            _ if token.starts_with('"') => (Token::String, visible(token)),
+            _ if token.starts_with('"') => {
+                (Token::String, break_lines(token, &line_break(depth + 1)))
+            }
             _ => (Token::Literal, token.to_owned()),
         });
     }
     Some(tokens)
+}
+
+/// Breaks a JSON string after each `\n` if it has several, as a stack trace does. The escapes stay.
+fn break_lines(string: &str, line_break: &str) -> String {
+    let string = visible(string);
+    // An escaped backslash cannot start an escape.
+    let pieces = || string.split(r"\\");
+    if pieces().flat_map(|piece| piece.matches(r"\n")).count() < 2 {
+        return string;
+    }
+    let broken = pieces().map(|piece| piece.replace(r"\n", &format!(r"\n{line_break}")));
+    Vec::from_iter(broken).join(r"\\")
 }
 
 /// Returns the length of the first token of valid JSON.
@@ -140,6 +154,13 @@ mod tests {
         for invalid in ["", "}", "{\"a\":", "plain", "[1] 2"] {
             assert_eq!(indented(invalid), None, "{invalid}");
         }
+    }
+
+    #[test]
+    fn a_string_with_several_lines_is_shown_as_lines() {
+        let json = r#"["Error\n\tat a\n\tat C:\\new"]"#;
+        let expected = "[\n  \"Error\\n\n    \\tat a\\n\n    \\tat C:\\\\new\"\n]";
+        assert_eq!(indented(json).as_deref(), Some(expected));
     }
 
     #[test]

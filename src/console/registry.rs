@@ -91,6 +91,7 @@ impl Schemas {
                     ],
                 );
                 content.schema = kind.map(|kind| (kind.name(), target));
+                content.is_decoded = json.is_ok();
                 match json {
                     Ok(json) => content.bytes = Some(json.into()),
                     Err(reason) => content.problem = Some(reason),

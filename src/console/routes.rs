@@ -17,9 +17,9 @@ use crate::error::{PageError, Result};
 use crate::host::Caller;
 use crate::layout::{self, Page};
 use crate::pages::{
-    acls, balance, brokers, configs, groups, health, login, mirrors, offset_reset, overview,
-    produce, quotas, reassignments, record, record_streams, records, single_sign_on, topic_changes,
-    topics, transactions, users, why,
+    acls, balance, brokers, configs, groups, health, login, manual, mirrors, offset_reset,
+    overview, produce, quotas, reassignments, record, record_exports, record_skip, record_streams,
+    records, single_sign_on, topic_changes, topics, transactions, users, why,
 };
 #[cfg(feature = "registry")]
 use crate::pages::{schema_registration, schemas};
@@ -132,7 +132,8 @@ async fn get(cx: Rc<Context>, request: &Request<Bytes>) -> Response<Body> {
     let serve = async {
         match cx.path.as_str() {
             "/topic/tail" => record_streams::tail(&cx, last_event).await,
-            "/topic/export" => record_streams::export(&cx).await,
+            "/topic/export" => record_exports::export(&cx).await,
+            "/topic/count" => record_exports::count(&cx).await,
             "/topic/record/download" => record::download(&cx).await,
             "/topic/record/text" => record::text(&cx).await,
             "/topic/record/next" => record::neighbour(&cx, Direction::OldestFirst).await,
@@ -192,6 +193,8 @@ async fn page(cx: &Context) -> Result<Page> {
         "/topic/delete" => topic_changes::delete_form(cx).await,
         "/topic/records" => records::page(cx).await,
         "/topic/record" => record::page(cx).await,
+        "/topic/record/skip" => record_skip::page(cx).await,
+        "/manual" => manual::page(cx),
         "/topic/produce" => produce::form(cx).await,
         #[cfg(feature = "registry")]
         "/schemas" => schemas::list(cx).await,

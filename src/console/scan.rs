@@ -23,7 +23,7 @@ pub(crate) const PAGE_RECORDS: usize = 50;
 const SEARCH_TIME: Duration = Duration::from_secs(2);
 const SEARCH_BYTES: usize = 64 << 20;
 /// A window that is incomplete after this time is abandoned.
-const READ_TIME: Duration = Duration::from_secs(8);
+pub(crate) const READ_TIME: Duration = Duration::from_secs(8);
 /// Decoding ends earlier, so that the window can still be completed.
 const DECODE_TIME: Duration = Duration::from_secs(6);
 /// The limits of the sum of all windows, in the first round and in later rounds.
@@ -122,18 +122,17 @@ pub(crate) struct Scan<T> {
     pub(crate) timed_out: Vec<i32>,
 }
 
-/// Finds up to `limit` records in `ranges`, at most a page, and converts each with `convert`.
+/// Finds up to `limit` records in `ranges` of the requested topic, at most a page, and converts each with `convert`.
 pub(crate) async fn scan<T>(
     cx: &Context,
-    topic: &str,
+    filter: &Filter,
     ranges: Ranges,
     direction: Direction,
     limit: usize,
     convert: impl AsyncFn(&Context, &ConsumerRecord, Status) -> T,
 ) -> Result<Scan<T>> {
-    let filter = Filter::of(cx)?;
     let _permit = cx.state.scans.acquire().await;
-    let mut reader = RangeReader::new(cx, topic)?;
+    let mut reader = RangeReader::new(cx, cx.params.get("topic"))?;
     let started = Instant::now();
     cx.schemas.set_deadline(Some(started + DECODE_TIME));
     let count = ranges.values().filter(|it| !it.is_empty()).count().max(1) as i64;

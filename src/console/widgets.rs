@@ -8,8 +8,8 @@ use crate::context::Context;
 use crate::error::PageError;
 use crate::format;
 use crate::params::link;
-use crate::text_search::TextSearch;
 use milena_client::Each;
+use milena_toolkit::text_search::TextSearch;
 use milena_wire::model::{BrokerId, TopicPartition, shown};
 
 const PAGE_ROWS: usize = 50;
@@ -173,6 +173,13 @@ pub(crate) fn field<'a>(cx: &'a Context, name: &'a str, label: &'a str) -> Field
     }
 }
 
+/// The input of the parameter `time`.
+pub(crate) fn time_field(cx: &Context) -> Markup {
+    field(cx, "time", "Time (UTC) or age")
+        .example("2026-01-31 12:00, or 2h")
+        .input("text")
+}
+
 impl<'a> Field<'a> {
     pub(crate) fn hint(self, hint: &'a str) -> Self {
         Field { hint, ..self }
@@ -207,7 +214,7 @@ impl<'a> Field<'a> {
         let is_password = kind == "password";
         self.labelled(&html! {
             input #(self.name) type=(kind) name=(self.name) value=[(!is_password).then_some(self.value)]
-                required[self.is_required] placeholder=[self.example] step=[(kind == "datetime-local").then_some("1")]
+                required[self.is_required] placeholder=[self.example]
                 autocomplete=(if is_password { "new-password" } else { "off" })
                 autocapitalize="off" spellcheck="false" aria-describedby=[self.hint_id()];
         })

@@ -9,19 +9,19 @@ const SHRINK_FACTOR_MAX: usize = 12;
 
 /// The folded text to search for. The empty text is in every value.
 #[derive(Debug)]
-pub(crate) struct TextSearch(String);
+pub struct TextSearch(String);
 
 impl TextSearch {
-    pub(crate) fn new(text: &str) -> TextSearch {
+    pub fn new(text: &str) -> TextSearch {
         TextSearch(fold(text))
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
     /// Whether `bytes` contain the text as UTF-8. They may also contain other data.
-    pub(crate) fn is_in(&self, bytes: &[u8]) -> bool {
+    pub fn is_in(&self, bytes: &[u8]) -> bool {
         let window = WINDOW_BYTES + self.0.len() * SHRINK_FACTOR_MAX;
         self.is_empty()
             || (0..bytes.len()).step_by(WINDOW_BYTES).any(|start| {

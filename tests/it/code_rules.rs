@@ -33,6 +33,7 @@ const PURE: &[&str] = &[
     "src/coordination",
     "src/registry",
     "src/storage",
+    "src/toolkit",
 ];
 /// The exceptions: the disk abstraction, and the config providers that read secrets from files.
 const MAY_USE_FILES: &[&str] = &["src/storage/disk", "src/settings/properties"];

@@ -42,6 +42,7 @@ mod monitoring;
 mod oauth;
 mod old_data;
 mod record_commands;
+mod record_files;
 mod retention;
 mod scripts;
 mod server;

@@ -3,10 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use chrono::Utc;
-
-use crate::groups::reset::date_time;
-use crate::produce::import::MILLISECONDS_MIN;
+use crate::session::{Done, Failure};
 use milena_client::{ClientError, Consumer};
 use milena_wire::model::{Offset, Timestamp, TopicPartition};
 use milena_wire::record::ConsumerRecord;
@@ -14,24 +11,7 @@ use milena_wire::record::ConsumerRecord;
 /// The poll timeout while an end is awaited. After an empty poll, the positions are checked.
 pub(super) const END_CHECK_INTERVAL: Duration = Duration::from_millis(25);
 
-type Offsets = BTreeMap<TopicPartition, Offset>;
-
-/// Parses the value of `--since` or `--until`: a time, a date, an age, or milliseconds since the epoch.
-pub(super) fn parse_since(text: &str) -> Result<Timestamp, String> {
-    const UNITS: [(char, i64); 4] = [('s', 1), ('m', 60), ('h', 3_600), ('d', 86_400)];
-    let age = UNITS.iter().find_map(|(unit, seconds)| {
-        let count: u32 = text.strip_suffix(*unit)?.parse().ok()?;
-        Some(Utc::now().timestamp_millis() - i64::from(count) * seconds * 1000)
-    });
-    let number = || text.parse().ok().filter(|ms| *ms >= MILLISECONDS_MIN);
-    let time = age.or_else(number).map(Timestamp);
-    let time = time.or_else(|| date_time(&text.replacen(' ', "T", 1)).ok());
-    let time = time.or_else(|| date_time(&format!("{text}T00:00:00")).ok());
-    // Negative timestamps have special meanings in ListOffsets.
-    time.map(|time| Timestamp(time.0.max(0))).ok_or_else(|| {
-        "expected an age such as 90s, 15m, 2h or 7d, a time such as 2026-01-31 or 2026-01-31T12:00:00+01:00, or milliseconds since 1970".to_owned()
-    })
-}
+pub(super) type Offsets = BTreeMap<TopicPartition, Offset>;
 
 /// Returns the offset of each partition's first record at or after `time`, or else its end.
 pub(super) async fn offsets_at(
@@ -100,7 +80,7 @@ pub(super) async fn last_records(
     consumer: &Consumer,
     count: usize,
     poll: impl AsyncFn() -> Result<Vec<ConsumerRecord>, ClientError>,
-) -> Result<Vec<ConsumerRecord>, ClientError> {
+) -> Result<Vec<ConsumerRecord>, Failure> {
     let partitions = consumer.assignment().await?;
     let beginnings = consumer.beginning_offsets(&partitions).await?;
     let mut ends = consumer.end_offsets(&partitions).await?;
@@ -129,26 +109,42 @@ pub(super) async fn last_records(
     }
 }
 
+/// Passes the records of each poll to `visit`, up to `ends`.
+pub(super) async fn read_to(
+    consumer: &Consumer,
+    mut ends: Ends,
+    poll: &impl AsyncFn() -> Result<Vec<ConsumerRecord>, ClientError>,
+    visit: &mut dyn FnMut(Vec<ConsumerRecord>) -> Done,
+) -> Done {
+    let mut may_be_reached = true;
+    while !(may_be_reached && ends.are_reached(consumer).await?) {
+        let mut records = poll().await?;
+        may_be_reached = ends.may_be_reached(&records);
+        records.retain(|record| ends.admit(record));
+        visit(records)?;
+    }
+    Ok(())
+}
+
 /// Reads up to `ends`, and keeps the last `count` records of each partition.
 async fn read_tails(
     consumer: &Consumer,
-    mut ends: Ends,
+    ends: Ends,
     count: usize,
     poll: &impl AsyncFn() -> Result<Vec<ConsumerRecord>, ClientError>,
-) -> Result<BTreeMap<TopicPartition, VecDeque<ConsumerRecord>>, ClientError> {
+) -> Result<BTreeMap<TopicPartition, VecDeque<ConsumerRecord>>, Failure> {
     let mut tails: BTreeMap<_, VecDeque<_>> = BTreeMap::new();
-    let mut may_be_reached = true;
-    while !(may_be_reached && ends.are_reached(consumer).await?) {
-        let records = poll().await?;
-        may_be_reached = ends.may_be_reached(&records);
-        for record in records.into_iter().filter(|record| ends.admit(record)) {
+    let mut keep = |records: Vec<ConsumerRecord>| {
+        for record in records {
             let tail = tails.entry(partition_of(&record)).or_default();
             if tail.len() == count {
                 tail.pop_front();
             }
             tail.push_back(record);
         }
-    }
+        Ok(())
+    };
+    read_to(consumer, ends, poll, &mut keep).await?;
     Ok(tails)
 }
 
@@ -162,28 +158,4 @@ fn newest(mut partitions: Vec<VecDeque<ConsumerRecord>>, count: usize) -> Vec<Co
     let mut records: Vec<_> = std::iter::from_fn(pop_newest).take(count).collect();
     records.reverse();
     records
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn since_accepts_times_dates_and_ages_but_not_seconds() {
-        let noon = Timestamp(1_769_860_800_000);
-        for text in [
-            "2026-01-31T12:00:00",
-            "2026-01-31 13:00:00+01:00",
-            "1769860800000",
-        ] {
-            assert_eq!(parse_since(text), Ok(noon), "{text}");
-        }
-        assert_eq!(
-            parse_since("2026-01-31"),
-            Ok(Timestamp(noon.0 - 12 * 3_600_000))
-        );
-        assert!(parse_since("2h").unwrap() < parse_since("90m").unwrap());
-        assert_eq!(parse_since("99999d"), Ok(Timestamp(0)));
-        assert!(parse_since("1769860800").is_err() && parse_since("31/01/2026").is_err());
-    }
 }

@@ -12,6 +12,7 @@ use crate::registry::{Connection, Registry};
 use crate::session::Failure;
 use crate::warn;
 use milena_registry::client::{CodecCache, Decoded, Decoder, Error};
+use milena_toolkit::record_view::RecordView;
 use milena_wire::model::is_internal;
 use milena_wire::record::ConsumerRecord;
 use milena_wire::record::schema_id::Part;
@@ -27,6 +28,8 @@ const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 pub(crate) struct Readable<'a> {
     pub(super) record: &'a ConsumerRecord,
     pub(super) json: [Option<String>; 2],
+    /// What the deserializers have read, for filters and exports.
+    pub(super) numbers: [Option<String>; 2],
 }
 
 impl Readable<'_> {
@@ -36,6 +39,15 @@ impl Readable<'_> {
             .as_deref()
             .map(str::as_bytes)
             .or(stored.as_deref())
+    }
+
+    pub(super) fn view(&self) -> RecordView<'_> {
+        let decoded = Part::BOTH.map(|part| {
+            let json = self.json[part as usize].as_ref();
+            json.or(self.numbers[part as usize].as_ref())
+                .map(String::as_bytes)
+        });
+        RecordView::new(self.record, decoded)
     }
 }
 

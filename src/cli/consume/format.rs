@@ -1,18 +1,22 @@
 //! Formats records as lines, with the properties of Kafka's `DefaultMessageFormatter`.
 
+use std::cell::{Cell, RefCell};
 use std::fmt::Display;
 use std::io::{self, Write};
 
-use chrono::{DateTime, SecondsFormat};
 use serde_json::{Value, json};
 
 use super::decoding::{Decoding, Readable};
 use super::template::{self, Part};
 use crate::session::Failure;
-use crate::terminal::escape_json_controls;
+use crate::terminal::{escape_controls, escape_json_controls};
 use milena_client::deserializer::Deserializer;
 use milena_client::internal_records::{Decoded, Fields, InternalTopic};
 use milena_client::record_json;
+use milena_toolkit::csv::BYTE_ORDER_MARK;
+use milena_toolkit::dead_letter::binary_number;
+use milena_toolkit::export::{self, Exporter};
+use milena_toolkit::time;
 use milena_wire::model::{LeaderEpoch, shown};
 use milena_wire::record::ConsumerRecord;
 use milena_wire::record::schema_id::Part as RecordPart;
@@ -39,6 +43,10 @@ pub(crate) struct Formatter {
     pub(super) is_terminal: bool,
     pub(super) is_json: bool,
     pub(super) decoding: Option<Decoding>,
+    /// Replaces all of the layout above.
+    pub(super) exporter: Option<RefCell<Exporter>>,
+    /// Whether a byte order mark must precede the export.
+    pub(super) needs_mark: Cell<bool>,
 }
 
 /// The record fields to print.
@@ -79,6 +87,8 @@ impl Formatter {
             is_terminal: false,
             is_json: false,
             decoding: None,
+            exporter: None,
+            needs_mark: Cell::new(false),
         };
         for (key, value) in properties {
             formatter.set(key, value)?;
@@ -155,11 +165,21 @@ impl Formatter {
                 *json = decoding.json(record, part).await?;
             }
         }
-        Ok(Readable { record, json })
+        let numbers = RecordPart::BOTH.map(|part| {
+            let stored = part.select(&record.key, &record.value).as_deref()?;
+            let number = part.select(self.key, self.value).number(stored);
+            number.filter(|number| number.parse().is_ok_and(f64::is_finite))
+        });
+        Ok(Readable {
+            record,
+            json,
+            numbers,
+        })
     }
 
     fn is_printed(&self, part: RecordPart) -> bool {
         match &self.template {
+            _ if self.exporter.is_some() => true,
             Some(parts) => parts.contains(&part.select(Part::Key, Part::Value)),
             None => self.is_json || part.select(self.prints.key, self.prints.value),
         }
@@ -173,6 +193,41 @@ impl Formatter {
         writeln!(to, "{line}")
     }
 
+    /// Runs a step of the exporter, if there is one, and writes its output.
+    fn export(
+        &self,
+        to: &mut impl Write,
+        step: impl FnOnce(&mut Exporter, &mut String),
+    ) -> io::Result<()> {
+        let Some(exporter) = &self.exporter else {
+            return Ok(());
+        };
+        let mut exporter = exporter.borrow_mut();
+        let mut text = String::from(if self.needs_mark.take() {
+            BYTE_ORDER_MARK
+        } else {
+            ""
+        });
+        step(&mut exporter, &mut text);
+        match exporter.format() {
+            _ if !self.is_terminal => to.write_all(text.as_bytes()),
+            export::Format::Json => write!(to, "{}", escape_json_controls(&text)),
+            _ => write!(to, "{}", escape_controls(&text)),
+        }
+    }
+
+    /// Writes what an export has held back.
+    pub(super) fn flush(&self, to: &mut impl Write) -> io::Result<()> {
+        self.export(to, Exporter::flush)
+    }
+
+    pub(super) fn notes(&self) -> Vec<String> {
+        self.exporter
+            .as_ref()
+            .map(|exporter| exporter.borrow().notes())
+            .unwrap_or_default()
+    }
+
     /// Writes a record that has a delivery count if it is from a share group.
     pub(crate) fn write(
         &self,
@@ -181,6 +236,9 @@ impl Formatter {
         to: &mut impl Write,
     ) -> io::Result<()> {
         let record = readable.record;
+        if self.exporter.is_some() {
+            return self.export(to, |exporter, text| exporter.write(&readable.view(), text));
+        }
         if let Some(internal) = self.internal {
             return decoded(internal, record).map_or(Ok(()), |line| self.write_line(&line, to));
         }
@@ -260,12 +318,7 @@ impl Formatter {
             Part::Headers if record.headers.is_empty() => Ok(()),
             Part::Headers => to.write_all(&self.headers(record)),
             Part::Timestamp => write!(to, "{}", record.timestamp.0),
-            Part::Date => match DateTime::from_timestamp_millis(record.timestamp.0) {
-                Some(time) if record.timestamp.0 >= 0 => {
-                    write!(to, "{}", time.to_rfc3339_opts(SecondsFormat::Millis, true))
-                }
-                _ => write!(to, "{}", record.timestamp.0),
-            },
+            Part::Date => write!(to, "{}", time::format(record.timestamp)),
         }
     }
 
@@ -282,6 +335,12 @@ impl Formatter {
             .map(|(name, value)| {
                 let value = match value.as_deref() {
                     None if is_template => b"NULL".to_vec(),
+                    Some(bytes) if self.is_terminal && binary_number(name, bytes).is_some() => {
+                        binary_number(name, bytes)
+                            .unwrap_or_default()
+                            .to_string()
+                            .into_bytes()
+                    }
                     value => self.bytes(value, Deserializer::Text),
                 };
                 [

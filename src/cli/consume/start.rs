@@ -1,7 +1,7 @@
 //! The values of `milena consume -o`, which are those of kcat and rpk.
 
 use super::ConsumeArguments;
-use super::bounds::parse_since;
+use crate::typed_values;
 use milena_client::{ClientError, Consumer};
 use milena_wire::model::{Offset, TopicPartition};
 
@@ -25,8 +25,7 @@ impl ConsumeArguments {
             };
             let start = text.strip_suffix(":end");
             self.until_end |= start.is_some();
-            let time =
-                |text: &str| parse_since(text.trim_start_matches('-')).map_err(|_| invalid());
+            let time = |text: &str| typed_values::time(text).map_err(|_| invalid());
             let count = |text: &str| text.parse().ok().filter(|it| *it >= 0).ok_or_else(invalid);
             match start.unwrap_or(&text) {
                 "" | "beginning" | "start" | "oldest" | "earliest" => self.from_beginning = true,

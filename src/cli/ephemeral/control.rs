@@ -16,8 +16,9 @@ use milena_net::LocalBoxFuture;
 use milena_net::http::{self, Body, Request, Response, Site, StatusCode, header};
 use milena_server::broker::EmbeddedCluster;
 use milena_server::testing::{self, Faults, RequestFailure};
+use milena_toolkit::units::in_base_unit;
 use milena_wire::CollectTree as _;
-use milena_wire::model::ErrorCode;
+use milena_wire::model::{ErrorCode, validate_topic_name};
 
 const ROUTES: &str = "GET /, GET /leader, POST /topics, POST /nodes/ID/{kill,stop,start,isolate,reconnect}, POST /delay, POST /fail and POST /reset";
 
@@ -164,7 +165,18 @@ impl Control {
     }
 
     async fn create_topic(&self, query: &Query) -> Result<(), Rejection> {
-        query.allow(&["name", "partitions"])?;
+        let settings = query
+            .0
+            .iter()
+            .filter(|(key, _)| key.contains('.') || *key == "preallocate");
+        let settings =
+            settings.map(|(key, value)| Ok((&**key, in_base_unit(key, value).map_err(invalid)?)));
+        let settings: Vec<(&str, String)> = settings.collect::<Result<_, _>>()?;
+        let settings = Vec::from_iter(settings.iter().map(|(key, value)| (*key, &**value)));
+        let keys = settings.iter().map(|(key, _)| *key);
+        query.allow(&Vec::from_iter(
+            ["name", "partitions"].into_iter().chain(keys),
+        ))?;
         let name: String = query.required("name")?;
         let partitions = query.optional("partitions")?.unwrap_or(1);
         let cluster = self.cluster.lock().await;
@@ -172,7 +184,7 @@ impl Control {
         let broker = reachable
             .first()
             .ok_or_else(|| conflict("no node is reachable"))?;
-        let created = broker.create_topic(&name, partitions, &[]).await;
+        let created = broker.create_topic(&name, partitions, &settings).await;
         created.map_err(invalid)?;
         while reachable
             .iter()
@@ -224,13 +236,17 @@ impl Control {
     }
 
     fn fail(&self, query: &Query) -> Result<(), Rejection> {
-        query.allow(&["request", "error", "count", "node", "applied"])?;
+        query.allow(&["request", "error", "count", "node", "topic", "applied"])?;
         let request: String = query.required("request")?;
         let error = error_code(&query.required::<String>("error")?)?;
         let count = query.optional("count")?.unwrap_or(1);
         let mut failure = RequestFailure::new(&request, error).times(count);
         if let Some(node) = self.optional_node(query)? {
             failure = failure.on_node(node);
+        }
+        if let Some(topic) = query.0.get("topic") {
+            validate_topic_name(topic).map_err(invalid)?;
+            failure = failure.on_topic(topic);
         }
         if query.optional("applied")?.unwrap_or(false) {
             failure = failure.after_applying();

@@ -14,7 +14,7 @@ use milena_wire::model::{ErrorCode, shown};
 #[command(next_help_heading = "List options (with --list)")]
 pub(super) struct ListArguments {
     /// Add a type column and optionally filter by these types
-    #[arg(long = "type", alias = "group-type", value_name = "TYPES", num_args = 0..=1, default_missing_value = "", value_delimiter = ',')]
+    #[arg(long = "type", alias = "group-type", value_name = "TYPES", num_args = 0..=1, default_missing_value = "", value_delimiter = ',', value_parser = crate::typed_values::list_entry::<String>)]
     types: Option<Vec<String>>,
     /// Show only groups with this protocol type, such as connect
     #[arg(long, group = "kind")]

@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use milena_settings::properties::encoding;
+use milena_toolkit::csv::cell;
 use milena_wire::model::{Offset, TopicPartition};
 
 /// A line that cannot be read.
@@ -21,29 +22,11 @@ const DELIMITERS: [u8; 3] = *b",;\t";
 /// could be a formula. One like `-a` can call nothing, and stays as it is for Kafka's tool.
 pub(super) fn defused(group: &str) -> Cow<'_, str> {
     let is_plain = |it: char| it.is_ascii_alphanumeric() || "._-".contains(it);
-    let start = group.trim_start_matches(|it: char| it == '\'' || it.is_whitespace());
-    if start.starts_with(['=', '+', '-', '@']) && !group.chars().all(is_plain) {
+    if cell::starts_like_formula(group) && !group.chars().all(is_plain) {
         Cow::Owned(format!("'{group}"))
     } else {
         Cow::Borrowed(group)
     }
-}
-
-/// Returns one line, with quotes where a field needs them under any of the delimiters.
-pub(super) fn line(fields: &[&str]) -> String {
-    let quotes = if fields.iter().any(|field| field.contains([';', '\t'])) {
-        csv::QuoteStyle::NonNumeric
-    } else {
-        csv::QuoteStyle::Necessary
-    };
-    let mut writer = csv::WriterBuilder::new()
-        .quote_style(quotes)
-        .from_writer(Vec::new());
-    writer
-        .write_record(fields)
-        .expect("a Vec accepts any write");
-    let bytes = writer.into_inner().expect("a Vec accepts any write");
-    String::from_utf8_lossy(&bytes).into_owned()
 }
 
 /// The indexes of the columns, from a header.
@@ -240,6 +223,7 @@ fn line_number(text: &str, position: u64) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use milena_toolkit::csv::cell::line;
 
     #[test]
     fn files_of_kafka_and_of_spreadsheets_are_read() {
@@ -270,7 +254,7 @@ mod tests {
     fn a_group_id_is_exported_as_text_and_found_again() {
         let groups = ["=1+1", "'=1+1", " @a", "-a", "-a()", "a;=1+1"];
         let lines = (0..).zip(groups);
-        let lines = lines.map(|(at, group)| line(&[&defused(group), "a", "0", &at.to_string()]));
+        let lines = lines.map(|(at, group)| line(&[&*defused(group), "a", "0", &at.to_string()]));
         let file: String = lines.collect();
         let expected =
             "'=1+1,a,0,0\n''=1+1,a,0,1\n' @a,a,0,2\n-a,a,0,3\n'-a(),a,0,4\n\"a;=1+1\",\"a\",0,5\n";

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::time::Duration;
 
-use chrono::{DateTime, Utc};
 use clap::Args;
 use serde_json::{Value, json};
 
@@ -12,10 +12,11 @@ use super::{Group, GroupCommand, Kind, offsets_csv, partitions, streams};
 use crate::client_properties::read_file;
 use crate::session::{Done, Failure, Session};
 use crate::table::Table;
+use crate::typed_values::{self, now};
 use milena_client::offset_reset::{Offsets, ResetError, ResetPlan, ResetTarget};
 use milena_client::{ClientError, OffsetAndMetadata, OffsetSpec};
+use milena_toolkit::time::{before, parse_duration};
 use milena_wire::CollectTree as _;
-use milena_wire::model::parse_iso_duration;
 use milena_wire::model::{ErrorCode, Offset, Timestamp, shown};
 
 /// The options of `--reset-offsets`.
@@ -46,13 +47,13 @@ pub(super) struct ResetArguments {
     /// Shift the committed offsets by this amount, which may be negative
     #[arg(long, group = "to", value_name = "COUNT", allow_hyphen_values = true)]
     shift_by: Option<i64>,
-    /// Reset to the first record at or after this time, such as 2026-01-31T12:00:00.000 (UTC unless
-    /// a zone is given)
-    #[arg(long, group = "to", value_name = "TIME", value_parser = date_time)]
+    /// Reset to the first record at or after this time, such as 2026-01-31 or 2026-01-31T12:00 (UTC
+    /// unless it has an offset)
+    #[arg(long, group = "to", value_name = "TIME", value_parser = typed_values::time)]
     to_datetime: Option<Timestamp>,
-    /// Reset to the first record within this ISO 8601 duration before now, such as P1DT2H3M4S
-    #[arg(long, group = "to", value_name = "DURATION", value_parser = duration)]
-    by_duration: Option<i64>,
+    /// Reset to the first record within this duration before now, such as 90m, 2d or P1DT2H
+    #[arg(long, group = "to", value_name = "DURATION", value_parser = parse_duration)]
+    by_duration: Option<Duration>,
     /// Reset to the offsets in a CSV file with lines of topic,partition,offset or
     /// group,topic,partition,offset
     #[arg(long, group = "to", value_name = "FILE")]
@@ -244,13 +245,13 @@ fn print(
     } else if reset.export {
         let lines = rows.map(|(id, topic, partition, offset)| {
             let fields = [
-                &offsets_csv::defused(id),
+                &*offsets_csv::defused(id),
                 topic,
                 &partition.to_string(),
                 &offset.to_string(),
             ];
             // A file for one group omits the group.
-            offsets_csv::line(&fields[usize::from(is_only_group)..])
+            milena_toolkit::csv::cell::line(&fields[usize::from(is_only_group)..])
         });
         session.print(&lines.collect::<String>());
         let is_defused = |id: &&String| !is_only_group && offsets_csv::defused(id) != **id;
@@ -283,11 +284,11 @@ fn print(
 
 impl ResetArguments {
     fn target(&self) -> Option<ResetTarget> {
-        let ago = |ms: i64| Timestamp(Utc::now().timestamp_millis().saturating_sub(ms));
-        let since = self.to_datetime.or(self.by_duration.map(ago));
+        let since = self
+            .to_datetime
+            .or(self.by_duration.map(|age| before(now(), age)));
         let lookup = since
-            // Negative timestamps have special meanings in ListOffsets.
-            .map(|time| OffsetSpec::ForTimestamp(Timestamp(time.0.max(0))))
+            .map(OffsetSpec::ForTimestamp)
             .or(self.to_earliest.then_some(OffsetSpec::Earliest))
             .or(self.to_latest.then_some(OffsetSpec::Latest));
         lookup
@@ -308,38 +309,4 @@ fn report(session: &Session, plan: Result<ResetPlan, ResetError>) -> Result<Offs
         session.note(&format!("note: {note}"));
     }
     Ok(plan.offsets)
-}
-
-pub(crate) fn date_time(text: &str) -> Result<Timestamp, String> {
-    let in_utc = format!("{text}Z");
-    let found = DateTime::parse_from_rfc3339(text)
-        .or_else(|_| DateTime::parse_from_rfc3339(&in_utc))
-        .or_else(|_| DateTime::parse_from_str(text, "%Y-%m-%dT%H:%M:%S%.f%#z"));
-    let found = found.map_err(|_| "expected a time such as 2026-01-31T12:00:00.000")?;
-    Ok(Timestamp(found.timestamp_millis()))
-}
-
-/// Parses an ISO 8601 duration of days, hours, minutes and seconds into milliseconds.
-fn duration(text: &str) -> Result<i64, String> {
-    let duration =
-        parse_iso_duration(text).ok_or("expected an ISO 8601 duration such as P1DT2H3M4S")?;
-    Ok(i64::try_from(duration.as_millis()).unwrap_or(i64::MAX))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_time_without_a_zone_is_utc() {
-        for text in [
-            "1970-01-01T00:00:01.500",
-            "1970-01-01T00:00:01.500Z",
-            "1970-01-01T01:00:01.500+01:00",
-            "1970-01-01T01:00:01.500+0100",
-        ] {
-            assert_eq!(date_time(text), Ok(Timestamp(1500)), "{text}");
-        }
-        assert!(date_time("yesterday").is_err());
-    }
 }

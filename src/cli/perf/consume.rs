@@ -29,7 +29,7 @@ pub(crate) struct PerfConsumeArguments {
     #[arg(long)]
     show_detailed_stats: bool,
     /// Reporting interval in milliseconds
-    #[arg(long, value_name = "MS", default_value_t = 5_000)]
+    #[arg(long, value_name = "MS", default_value_t = 5_000, value_parser = crate::typed_values::milliseconds::<u64>)]
     reporting_interval: u64,
     /// Number of records to consume
     #[arg(long, alias = "messages", value_name = "COUNT")]
@@ -44,7 +44,7 @@ pub(crate) struct PerfConsumeArguments {
     #[arg(long, value_name = "BYTES", default_value_t = 1 << 20)]
     fetch_size: u32,
     /// Stop if no record arrives within this many milliseconds
-    #[arg(long, value_name = "MS", default_value_t = 10_000)]
+    #[arg(long, value_name = "MS", default_value_t = 10_000, value_parser = crate::typed_values::milliseconds::<u64>)]
     timeout: u64,
     /// Omit the header line
     #[arg(long)]

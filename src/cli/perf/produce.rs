@@ -43,7 +43,7 @@ pub(crate) struct PerfProduceArguments {
     #[arg(long, value_name = "ID")]
     transactional_id: Option<String>,
     /// Produce in transactions, committing each after this many milliseconds [default: 3000]
-    #[arg(long, value_name = "MS")]
+    #[arg(long, value_name = "MS", value_parser = crate::typed_values::milliseconds::<u64>)]
     transaction_duration_ms: Option<u64>,
     /// Maximum records per second; -1 is unlimited
     #[arg(long, value_name = "COUNT", default_value_t = -1, allow_hyphen_values = true)]
@@ -52,7 +52,7 @@ pub(crate) struct PerfProduceArguments {
     #[arg(long, alias = "producer-props", value_name = "KEY=VALUE", num_args = 1..)]
     props: Vec<String>,
     /// Reporting interval in milliseconds
-    #[arg(long, value_name = "MS", default_value_t = 5_000)]
+    #[arg(long, value_name = "MS", default_value_t = 5_000, value_parser = crate::typed_values::milliseconds::<u64>)]
     reporting_interval: u64,
     #[command(flatten)]
     session: SessionArguments,

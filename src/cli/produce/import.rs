@@ -1,37 +1,44 @@
-//! Checks the records of `produce --input json`, as far as possible before the first one is sent.
+//! Checks the records of JSON and CSV input, as far as possible before the first one is sent.
 
 use std::cell::{Cell, OnceCell};
 use std::collections::VecDeque;
-use std::io::IsTerminal as _;
+use std::fs::File;
+use std::io::{IsTerminal as _, Seek as _, SeekFrom};
 use std::time::Duration;
 
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 
-use super::ProduceArguments;
 use super::encoding::Encoders;
-use super::input::{self, Framing, Item, Items};
+use super::input::{self, Framing, InputError, Item, Items};
 use super::json_splitter::JsonSplitter;
-use crate::session::{Done, Failure};
+use super::values::Values;
+use super::{InputFormat, NOTHING_SENT, ProduceArguments};
+use crate::session::{Done, Failure, Session};
 use crate::warn;
 use milena_client::record_json::{JsonError, JsonRecord};
-use milena_client::{Admin, ConfigResource, ConfigResourceType};
+use milena_client::{ConfigResource, ConfigResourceType};
+use milena_toolkit::csv::row::Row;
+use milena_toolkit::csv::table::InvalidCsv;
+use milena_toolkit::dead_letter;
+use milena_toolkit::time::MILLISECONDS_MIN;
 use milena_wire::model::{ErrorCode, Timestamp};
+use milena_wire::record::schema_id::Part;
 
 /// How much of a pipe is checked in advance, and for how long after its first record.
 const CHECKED_BYTES_MAX: usize = 64 << 20;
 const CHECK_TIME_MAX: Duration = Duration::from_secs(1);
-/// Smaller timestamps are before 1974, and were probably meant as seconds.
-pub(crate) const MILLISECONDS_MIN: i64 = 100_000_000_000;
 
 /// The state of an import.
 pub(super) struct Import<'a> {
     arguments: &'a ProduceArguments,
-    admin: &'a Admin,
-    encoders: &'a Encoders,
+    session: &'a Session,
+    format: InputFormat,
+    values: Values<'a>,
     /// The number of partitions that the topic is known to have.
     partitions: Cell<i32>,
     has_warned: Cell<bool>,
+    has_checked_schema: Cell<bool>,
     /// The topic's `retention.ms`, if it is known and deletes records.
     retention_ms: OnceCell<Option<i64>>,
 }
@@ -39,15 +46,21 @@ pub(super) struct Import<'a> {
 impl<'a> Import<'a> {
     pub(super) fn new(
         arguments: &'a ProduceArguments,
-        admin: &'a Admin,
+        session: &'a Session,
+        format: InputFormat,
         encoders: &'a Encoders,
     ) -> Import<'a> {
         Import {
             arguments,
-            admin,
-            encoders,
+            session,
+            format,
+            values: Values {
+                encoders,
+                key_field: arguments.files.key_field.as_deref(),
+            },
             partitions: Cell::new(1),
             has_warned: Cell::new(false),
+            has_checked_schema: Cell::new(false),
             retention_ms: OnceCell::new(),
         }
     }
@@ -56,18 +69,27 @@ impl<'a> Import<'a> {
     /// pipe, and the source of the others.
     pub(super) async fn open(
         &self,
+        mut file: File,
         bytes_max: usize,
     ) -> Result<(VecDeque<Items>, mpsc::Receiver<Items>), Failure> {
-        let position = input::file_position();
-        let mut source = input::read_ahead(bytes_max, Framing::Objects(JsonSplitter::default()));
+        let unreadable = |error| InputError::Io(error).to_string();
+        let read = |file: &File| {
+            let framing = Framing::Objects(JsonSplitter::default());
+            file.try_clone()
+                .map(|file| input::read_ahead(file, bytes_max, framing))
+                .map_err(unreadable)
+        };
+        let is_regular = file.metadata().is_ok_and(|status| status.is_file());
+        let position = file.stream_position().ok().filter(|_| is_regular);
+        let mut source = read(&file)?;
         let mut checked = VecDeque::new();
         if let Some(position) = position {
             while let Some(items) = source.recv().await {
                 self.check_all(&items).await?;
             }
-            input::rewind(position).map_err(|error| error.to_string())?;
-            source = input::read_ahead(bytes_max, Framing::Objects(JsonSplitter::default()));
-        } else if !std::io::stdin().is_terminal() {
+            file.seek(SeekFrom::Start(position)).map_err(unreadable)?;
+            source = read(&file)?;
+        } else if !file.is_terminal() {
             let mut next = source.recv().await;
             let deadline = Instant::now() + CHECK_TIME_MAX;
             let mut bytes = 0;
@@ -88,39 +110,106 @@ impl<'a> Import<'a> {
     }
 
     async fn check_all(&self, items: &Items) -> Done {
-        const OUTCOME: &str = "Nothing was sent";
-        let items = items.as_ref();
-        for item in items.map_err(|error| format!("{error}. {OUTCOME}"))? {
-            match JsonRecord::parse(&item.bytes) {
-                // The records before it are still imported.
-                Err(JsonError::FailedExport(_)) => {}
-                parsed => drop(self.check(item, parsed, OUTCOME).await?),
+        for item in items
+            .as_ref()
+            .map_err(|error| format!("{error}. {NOTHING_SENT}"))?
+        {
+            let is_end_of_failed_export = item.bytes.starts_with(br#"{"error":"#)
+                && matches!(
+                    JsonRecord::parse(&item.bytes),
+                    Err(JsonError::FailedExport(_))
+                );
+            // The records before it are still imported.
+            if !is_end_of_failed_export {
+                self.item(item, NOTHING_SENT).await?;
             }
         }
         Ok(())
     }
 
-    /// Returns a record with the partition to which it goes.
-    pub(super) async fn parse(&self, item: &Item) -> Result<Option<JsonRecord>, Failure> {
-        let parsed = JsonRecord::parse(&item.bytes);
-        self.check(item, parsed, super::REST_NOT_SENT).await
-    }
-
-    async fn check(
+    /// Returns the record of a JSON object, with the partition to which it goes. An error ends with
+    /// `outcome`.
+    pub(super) async fn item(
         &self,
         item: &Item,
-        parsed: Result<Option<JsonRecord>, JsonError>,
         outcome: &str,
     ) -> Result<Option<JsonRecord>, Failure> {
         let line = item.line;
-        let parsed = parsed.map_err(|error| format!("line {line}: {error}. {outcome}"))?;
-        let Some(mut record) = parsed else {
+        let invalid = |why: &dyn std::fmt::Display| format!("line {line}: {why}. {outcome}");
+        if self.format == InputFormat::Documents {
+            let record = self
+                .values
+                .document(&item.bytes)
+                .map_err(|why| invalid(&why))?;
+            return self.place(record, line, outcome).await.map(Some);
+        }
+        let Some(mut record) = JsonRecord::parse(&item.bytes).map_err(|why| invalid(&why))? else {
             return Ok(None);
         };
-        self.encoders
+        self.values
+            .encoders
             .encode_record(&mut record, &item.bytes)
+            .map_err(|why| invalid(&why))?;
+        self.warn_about_schema(&record, line).await;
+        self.place(record, line, outcome).await.map(Some)
+    }
+
+    /// Like [`Import::item`], for a row of CSV. Also returns its line.
+    pub(super) async fn row(
+        &self,
+        row: Result<Row<'_>, InvalidCsv>,
+        outcome: &str,
+    ) -> Result<(JsonRecord, u64), Failure> {
+        let row = row.map_err(|error| format!("{error}. {outcome}"))?;
+        let line = row.line;
+        let record = self
+            .values
+            .row(row)
             .map_err(|why| format!("line {line}: {why}. {outcome}"))?;
+        Ok((self.place(record, line, outcome).await?, line))
+    }
+
+    /// An export of decoded JSON looks like any other, but its consumers may expect a schema.
+    async fn warn_about_schema(&self, record: &JsonRecord, line: u64) {
+        let is_plain = record
+            .value
+            .as_ref()
+            .is_some_and(|value| value.starts_with(b"{"))
+            && record
+                .headers
+                .iter()
+                .all(|(name, _)| name != Part::Value.id_header());
+        if !is_plain || self.has_checked_schema.replace(true) {
+            return;
+        }
+        let ProduceArguments { schemas, topic, .. } = self.arguments;
+        if let Ok(Some(subject)) = schemas
+            .existing_subject(self.session, topic, Part::Value)
+            .await
+        {
+            warn(&format!(
+                "line {line}: the value is sent as plain JSON; to encode it with the schema of {subject}, pass --value-schema"
+            ));
+        }
+    }
+
+    /// Chooses and checks the partition and the timestamp.
+    async fn place(
+        &self,
+        mut record: JsonRecord,
+        line: u64,
+        outcome: &str,
+    ) -> Result<JsonRecord, Failure> {
         let ProduceArguments { topic, .. } = self.arguments;
+        let headers = record
+            .headers
+            .iter()
+            .map(|(name, value)| (&**name, value.as_deref()));
+        // A dead letter that returns to its topic belongs in the partition that it came from.
+        let origin = dead_letter::origin(headers).filter(|origin| origin.topic == *topic);
+        record.partition = origin
+            .and_then(|origin| origin.partition)
+            .or(record.partition);
         if self.arguments.ignore_partitions || self.arguments.partition.is_some() {
             record.partition = self.arguments.partition;
         }
@@ -141,7 +230,7 @@ impl<'a> Import<'a> {
             self.has_warned.set(true);
             warn(&format!("line {line}: the timestamp {} {reason}", time.0));
         }
-        Ok(Some(record))
+        Ok(record)
     }
 
     async fn why_too_old(&self, time: Timestamp) -> Option<String> {
@@ -164,6 +253,7 @@ impl<'a> Import<'a> {
         const DEFAULT_MS: i64 = 7 * 86_400_000;
         let topic = ConfigResource::new(ConfigResourceType::Topic, &self.arguments.topic);
         let entries = match self
+            .session
             .admin
             .describe_configs(vec![topic])
             .await
@@ -189,7 +279,13 @@ impl<'a> Import<'a> {
     pub(super) async fn has_partition(&self, index: i32) -> Result<bool, Failure> {
         if index >= self.partitions.get() {
             let topics = vec![self.arguments.topic.clone()];
-            for topic in self.admin.describe_topics(topics).await?.into_values() {
+            for topic in self
+                .session
+                .admin
+                .describe_topics(topics)
+                .await?
+                .into_values()
+            {
                 match topic {
                     Ok(topic) => self
                         .partitions

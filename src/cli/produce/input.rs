@@ -1,11 +1,11 @@
-//! Reads standard input whole, as JSON objects, or in lines, which end as for Java's
+//! Reads the input whole, as JSON objects, or in lines, which end as for Java's
 //! `BufferedReader`: at LF, CR or CRLF.
 //!
 //! Invariant: memory use is bounded by the line limit, however long a line is.
 
+use std::fs::File;
 use std::io::{BufRead as _, BufReader, ErrorKind, IsTerminal as _, Read};
 
-use rustix::fs::{FileType, SeekFrom, fstat, seek};
 use tokio::sync::mpsc;
 
 use super::json_splitter::{JsonSplitter, depth_after};
@@ -26,7 +26,7 @@ pub(super) enum InputError {
     TooLarge(usize),
     #[error("line {0}: the input ends within an array, so records may be missing")]
     OpenArray(u64),
-    #[error("cannot read standard input: {0}")]
+    #[error("cannot read the input: {0}")]
     Io(#[from] std::io::Error),
 }
 
@@ -50,27 +50,12 @@ pub(super) enum Framing {
 /// Consecutive records.
 pub(super) type Items = Result<Vec<Item>, InputError>;
 
-/// Returns the position in standard input, if that is a file and can be read again.
-pub(super) fn file_position() -> Option<u64> {
-    let mode = fstat(std::io::stdin()).ok()?.st_mode;
-    let position = seek(std::io::stdin(), SeekFrom::Current(0)).ok();
-    position.filter(|_| FileType::from_raw_mode(mode).is_file())
-}
-
-/// Returns to a position after all of standard input has been read.
-pub(super) fn rewind(position: u64) -> Result<(), InputError> {
-    seek(std::io::stdin(), SeekFrom::Start(position)).map_err(std::io::Error::from)?;
-    Ok(())
-}
-
-/// Reads all of standard input as a single item, on a separate thread.
-pub(super) fn read_whole(bytes_max: usize) -> mpsc::Receiver<Items> {
+/// Reads all of the input as a single item, on a separate thread.
+pub(super) fn read_whole(file: File, bytes_max: usize) -> mpsc::Receiver<Items> {
     let (sender, receiver) = mpsc::channel(1);
     std::thread::spawn(move || {
         let mut bytes = Vec::new();
-        let read = std::io::stdin()
-            .take(bytes_max as u64 + 1)
-            .read_to_end(&mut bytes);
+        let read = file.take(bytes_max as u64 + 1).read_to_end(&mut bytes);
         let _ = sender.blocking_send(match read {
             Ok(length) if length > bytes_max => Err(InputError::TooLarge(bytes_max)),
             Ok(_) => Ok(vec![Item { line: 1, bytes }]),
@@ -80,13 +65,17 @@ pub(super) fn read_whole(bytes_max: usize) -> mpsc::Receiver<Items> {
     receiver
 }
 
-/// Reads the lines or JSON objects of standard input on a separate thread, which ends with the
+/// Reads the lines or JSON objects of the input on a separate thread, which ends with the
 /// process.
-pub(super) fn read_ahead(request_bytes_max: usize, framing: Framing) -> mpsc::Receiver<Items> {
+pub(super) fn read_ahead(
+    file: File,
+    request_bytes_max: usize,
+    framing: Framing,
+) -> mpsc::Receiver<Items> {
     let (sender, receiver) = mpsc::channel(2);
     std::thread::spawn(move || {
-        let is_terminal = std::io::stdin().is_terminal();
-        let mut input = Input::new(std::io::stdin(), request_bytes_max);
+        let is_terminal = file.is_terminal();
+        let mut input = Input::new(file, request_bytes_max);
         input.framing = framing;
         loop {
             if is_terminal {
@@ -151,9 +140,19 @@ impl<R: Read> Input<R> {
             return self.read_lines();
         };
         let bytes_max = self.bytes_max;
-        for byte in self.reader.by_ref().bytes() {
-            if let Some(item) = splitter.push(byte?) {
-                return Ok(Some(item));
+        loop {
+            let buffer = match self.reader.fill_buf() {
+                Ok([]) => break,
+                Ok(buffer) => buffer,
+                Err(error) if error.kind() == ErrorKind::Interrupted => continue,
+                Err(error) => return Err(error.into()),
+            };
+            let mut bytes = buffer.iter();
+            let item = bytes.find_map(|byte| splitter.push(*byte));
+            let consumed = buffer.len() - bytes.len();
+            self.reader.consume(consumed);
+            if item.is_some() {
+                return Ok(item);
             }
             let Item { line, bytes } = splitter.current();
             if bytes.len() > bytes_max.saturating_mul(JSON_EXPANSION) {

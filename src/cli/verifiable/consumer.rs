@@ -41,7 +41,7 @@ pub(crate) struct VerifiableConsumerArguments {
     #[arg(long, value_name = "CLASS")]
     assignment_strategy: Option<String>,
     /// Session timeout in milliseconds, with the classic protocol
-    #[arg(long, value_name = "MS")]
+    #[arg(long, value_name = "MS", value_parser = crate::typed_values::milliseconds::<String>)]
     session_timeout: Option<String>,
     /// Number of records to consume; -1 is unlimited
     #[arg(long, value_name = "COUNT", default_value_t = -1, allow_hyphen_values = true)]
@@ -53,7 +53,7 @@ pub(crate) struct VerifiableConsumerArguments {
     #[arg(long)]
     enable_autocommit: bool,
     /// Maximum time to leave the group on exit, in milliseconds
-    #[arg(long, value_name = "MS", default_value_t = 30_000)]
+    #[arg(long, value_name = "MS", default_value_t = 30_000, value_parser = crate::typed_values::milliseconds::<u64>)]
     close_timeout: u64,
     /// Print an event for every record
     #[arg(long)]

@@ -33,7 +33,7 @@ pub(crate) struct VerifiableProducerArguments {
     #[arg(long, default_value = "-1", allow_hyphen_values = true)]
     acks: String,
     /// Timestamp of the first record in milliseconds since the Unix epoch; -1 uses the current time
-    #[arg(long, value_name = "MS", default_value_t = -1, allow_hyphen_values = true)]
+    #[arg(long, value_name = "TIMESTAMP", default_value_t = -1, allow_hyphen_values = true)]
     message_create_time: i64,
     /// Prefix for each value, separated from the number by a dot
     #[arg(long, value_name = "TEXT")]

@@ -1,4 +1,4 @@
-// Adds expandable rows, copying and the live tail to the pages of records. It runs after console.js,
+// Adds expandable rows, copying, counting and the live tail to the pages of records. It runs after console.js,
 // and inserts only HTML that the server has escaped.
 "use strict";
 
@@ -12,8 +12,8 @@ const parse = async (response) => new DOMParser().parseFromString(await response
 let currentRow = null;
 
 // Fetches from the console, and throws the message of its error page.
-async function load(url) {
-  const response = await fetch(url, { signal: AbortSignal.timeout(30000) }).catch(() => {
+async function load(url, signal = AbortSignal.timeout(30000)) {
+  const response = await fetch(url, { signal }).catch(() => {
     throw new Error("This node does not respond.");
   });
   if (response.redirected) throw new Error("Your session has ended. Reload the page to sign in.");
@@ -189,12 +189,43 @@ function setUpTail(button) {
     source.addEventListener("failure", (event) => stop(`The live tail stopped: ${event.data}`));
   }
 
-  button.addEventListener("click", () => (source ? stop("Paused") : start()));
+  // A filter that is typed but not yet applied is applied first.
+  const form = find("#search");
+  const query = () => new URLSearchParams(new FormData(form)).toString();
+  const applied = query();
+  button.addEventListener("click", () => {
+    if (source) stop("Paused");
+    else if (query() === applied) start();
+    else location.href = `?${query()}#tail`;
+  });
+  if (location.hash === "#tail") start();
   // Browsers allow few connections per host, so a hidden tab releases its own.
   document.addEventListener("visibilitychange", () => {
     if (document.hidden) source?.close();
     else if (source) start();
   });
+}
+
+// Shows each line of the server's progress in place of the previous one.
+async function count(event) {
+  event.preventDefault();
+  const button = event.target;
+  const status = find("#status");
+  button.disabled = true;
+  status.textContent = "Counting…";
+  try {
+    const response = await load(`${button.formAction}?${new URLSearchParams(new FormData(button.form))}`, null);
+    const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
+    let text = "";
+    for (let chunk = await reader.read(); !chunk.done; chunk = await reader.read()) {
+      const lines = (text + chunk.value).split("\n");
+      text = lines.pop();
+      if (lines.length > 0) status.textContent = lines.at(-1);
+    }
+  } catch (error) {
+    status.textContent = `The count failed: ${error.message}`;
+  }
+  button.disabled = false;
 }
 
 // The partition and the null value of a copy no longer apply once the user has edited it.
@@ -215,4 +246,5 @@ if (find(".records, .record")) {
   if (reached) select(reached);
 }
 if (find("#tail")) setUpTail(find("#tail"));
+find("#count")?.addEventListener("click", count);
 if (find("#destination")) setUpProduceForm(find("#destination").form);

@@ -7,9 +7,12 @@ use crate::error::{PageError, Result};
 use crate::layout::Page;
 use crate::params::link;
 use crate::widgets::{self, Tone, badge, field, name, table};
+use milena_security::Principal;
 use milena_security::acl::{
     Acl, AclFilter, AclOperation, AclPattern, CLUSTER_NAME, NameFilter, Permission, ResourceType,
 };
+use milena_security::identity::{GROUP, Groups};
+use milena_security::principal::USER;
 use milena_wire::model::ErrorCode;
 
 pub(crate) async fn list(cx: &Context) -> Result<Page> {
@@ -25,6 +28,9 @@ pub(crate) async fn list(cx: &Context) -> Result<Page> {
     };
     let matches = widgets::search_filter(cx);
     acls.retain(|acl| matches(&acl.principal) || matches(acl.pattern.name()));
+    let user = cx.params.get("user");
+    let groups = cx.state.host.groups_of(&Principal::user(user));
+    acls.retain(|acl| user.is_empty() || applies_to(acl, user, &groups));
     acls.sort_by(|a, b| (&a.principal, a).cmp(&(&b.principal, b)));
     let may_alter = cx.offers_on_cluster(AclOperation::Alter);
     let (page, pager) = widgets::paginate(cx, &acls);
@@ -37,13 +43,27 @@ pub(crate) async fn list(cx: &Context) -> Result<Page> {
         td.links { @if may_alter { a.destructive href=(delete_link(acl)) { "Delete" } } }
     } } };
     let body = html! { section.card {
-        (widgets::search(cx, "Search principals and resources", &[], &html! {}))
+        (widgets::search(cx, "Search principals and resources", &["user"], &html! {}))
+        @if !user.is_empty() { p.notice.plain {
+            "These ACLs apply to " strong { (name(user)) } ": directly, as one of all users, or through a configured group. "
+            "Groups that a token names are known only at a login. " a href="/acls" { "Show all" }
+        } }
         @if !acls.is_empty() { (table(&["Principal", "Permission", "Operation", "Resource", "Host", ""], &rows)) (pager) }
+        @else if !user.is_empty() && !cx.params.has("q") { (widgets::empty("No ACLs apply to this user", &html! { "Create one for the user or for a group." })) }
         @else if cx.params.has("q") { (widgets::no_match()) }
         @else { (widgets::empty("No ACLs", &html! { "Only super users have access, unless " code { "allow.everyone.if.no.acl.found" } " is set." })) }
     } };
     Ok(Page::new("ACLs", body)
         .actions(html! { @if may_alter { a.button.primary href="/acls/create" { "Create ACL" } } }))
+}
+
+fn applies_to(acl: &Acl, user: &str, groups: &Groups) -> bool {
+    match acl.principal.split_once(':') {
+        Some((USER, name)) => name == user || name == "*",
+        Some((GROUP, "*")) => !groups.is_empty(),
+        Some((GROUP, name)) => groups.contains(name),
+        _ => false,
+    }
 }
 
 fn permission(acl: &Acl) -> Markup {

@@ -99,7 +99,7 @@ pub(crate) async fn edit_form(cx: &Context) -> Result<Page> {
         entry.ok_or_else(|| PageError::NotFound(format!("Topics have no key {}.", shown(key))))?;
     let fields = html! {
         p { "Current value: " (value(entry)) " " (source(entry.source)) }
-        (field(cx, "value", key).initial(entry.value.as_deref().unwrap_or_default()).hint(units::hint(key)).input("text"))
+        (field(cx, "value", key).initial(entry.value.as_deref().unwrap_or_default()).hint(milena_toolkit::units::hint(key)).input("text"))
         @if entry.source == ConfigSource::DynamicTopicConfig {
             label.check { input type="checkbox" name="inherit"; "Remove this setting and use the broker's value" }
         }
@@ -129,7 +129,7 @@ pub(crate) async fn edit(cx: &Context) -> Result<String> {
         AlterConfigOp::Delete
     } else {
         let input = cx.params.get("value");
-        let value = units::parse(key, input);
+        let value = milena_toolkit::units::parse(key, input);
         cx.audit("to", value.as_deref().unwrap_or(input));
         AlterConfigOp::Set(value?)
     };

@@ -7,6 +7,7 @@ use maud::html;
 
 use super::group_parts::{is_share, lag_history, members, tabbed, url};
 use super::lag::{self, Sample};
+use super::records::record_url;
 use super::share_groups;
 use super::streams_groups;
 use crate::context::Context;
@@ -127,7 +128,14 @@ async fn consumer_detail(cx: &Context, group: &ConsumerGroupDescription) -> Resu
     let rows = html! { @for (partition, lag) in page.iter().zip(&lags) { tr {
         td.wrap { (widgets::topic_link(&partition.topic)) }
         td.number { (partition.partition) }
-        (number(committed.get(*partition).copied())) (number(bounds.get(*partition).map(|it| it.end.0)))
+        td.number { @match committed.get(*partition) {
+            // The offset itself may be a transaction marker, so the link searches from the one before.
+            Some(offset) if bounds.get(*partition).is_some_and(|bounds| *offset < bounds.end.0) => {
+                a href=(record_url("/topic/record/next", &partition.topic, partition.partition, offset - 1)) title="Show the record that the group reads next" { (format::count(offset)) }
+            },
+            offset => (offset.map_or("–".to_owned(), format::count)),
+        } }
+        (number(bounds.get(*partition).map(|it| it.end.0)))
         (lag::number_cells(*lag))
         td.wrap { @match owners.get(partition) { Some(member) => (name(&member.client_id)), None => "–" } }
     } } };

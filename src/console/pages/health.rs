@@ -35,6 +35,7 @@ fn tabbed(title: &str, body: Markup) -> Page {
     Page::new(title, body).tabs(vec![
         ("Checks", "/health".to_owned()),
         ("Stray directories", "/health/strays".to_owned()),
+        ("Runbooks", "/manual".to_owned()),
     ])
 }
 

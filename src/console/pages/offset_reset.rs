@@ -23,6 +23,7 @@ pub(crate) async fn form(cx: &Context) -> Result<Page> {
     let topics: BTreeSet<&str> = committed
         .keys()
         .map(|partition| &*partition.topic)
+        .chain(cx.params.all("topic").filter(|topic| !topic.is_empty()))
         .collect_tree();
     let topics = [("", "All topics")]
         .into_iter()
@@ -41,13 +42,14 @@ pub(crate) async fn form(cx: &Context) -> Result<Page> {
             form.toolbar {
                 (widgets::hidden(cx, &["group"]))
                 (field(cx, "topic", "Topic").select(topics))
+                (field(cx, "partition", "Partition").example("All").input("number"))
                 (field(cx, "to", "Reset to").select(targets))
-                (field(cx, "time", "Time (UTC)").input("datetime-local"))
+                (widgets::time_field(cx))
                 (field(cx, "offset", "Offset").input("number"))
                 (field(cx, "shift", "Records (negative rewinds)").input("number"))
                 button { "Preview" }
             }
-            @if committed.is_empty() {
+            @if committed.is_empty() && !cx.params.has("partition") {
                 (widgets::empty("No offsets to reset", &html! { "The group has not committed any offsets." }))
             } @else if cx.params.has("to") {
                 (preview(cx, &committed, is_empty).await.unwrap_or_else(|error| widgets::error_notice(&error)))
@@ -63,11 +65,31 @@ fn target(cx: &Context) -> Result<ResetTarget> {
     Ok(match cx.params.get("to") {
         "earliest" => ResetTarget::Lookup(OffsetSpec::Earliest),
         "latest" => ResetTarget::Lookup(OffsetSpec::Latest),
-        "time" => ResetTarget::Lookup(OffsetSpec::ForTimestamp(cx.params.time("time")?)),
+        "time" => ResetTarget::Lookup(OffsetSpec::ForTimestamp(cx.params.time("time", cx.now())?)),
         "offset" => ResetTarget::Offset(Offset(cx.params.number("offset")?)),
         "shift" => ResetTarget::Shift(cx.params.number("shift")?),
         _ => return Err(PageError::invalid("Choose the position to reset to.")),
     })
+}
+
+/// A single partition can be selected although the group has no offset for it.
+fn selected(
+    cx: &Context,
+    committed: &BTreeMap<TopicPartition, i64>,
+) -> Result<BTreeSet<TopicPartition>> {
+    let topic = cx.params.get("topic");
+    let of_topic = committed
+        .keys()
+        .filter(|partition| topic.is_empty() || *partition.topic == *topic);
+    let Some(index) = cx.params.optional_number("partition")? else {
+        return Ok(of_topic.cloned().collect_tree());
+    };
+    let mut topics: BTreeSet<&str> = of_topic.map(|partition| &*partition.topic).collect_tree();
+    topics.extend(Some(topic).filter(|topic| !topic.is_empty()));
+    match Vec::from_iter(topics)[..] {
+        [topic] => Ok(BTreeSet::from([TopicPartition::new(topic, index)])),
+        _ => Err(PageError::invalid("Choose the topic of the partition.")),
+    }
 }
 
 async fn preview(
@@ -75,37 +97,37 @@ async fn preview(
     committed: &BTreeMap<TopicPartition, i64>,
     is_empty: bool,
 ) -> Result<Markup> {
-    let topic = cx.params.get("topic");
-    let partitions = committed
-        .keys()
-        .filter(|partition| topic.is_empty() || *partition.topic == *topic);
+    let partitions = selected(cx, committed)?;
+    let is_wide_shift = cx.params.get("to") == "shift" && partitions.len() > 1;
     let current = committed
         .iter()
         .map(|(partition, offset)| (partition.clone(), Offset(*offset)))
         .collect_tree();
     let plan = cx
         .admin()?
-        .plan_offset_reset(partitions.cloned().collect_tree(), &current, target(cx)?)
+        .plan_offset_reset(partitions, &current, target(cx)?)
         .await;
     let plan = plan.map_err(|error| match error {
         ResetError::Client(error) | ResetError::Partition(_, error) => error.into(),
         ResetError::NotCommitted(_) => PageError::invalid(error.to_string()),
     })?;
     let rows = html! { @for (partition, offset) in &plan.offsets {
-        @let current = committed.get(partition).copied().unwrap_or_default();
+        @let current = committed.get(partition).copied();
         tr {
             td.wrap { (partition.topic) input type="hidden" name="commit" value={ (partition.topic) ":" (partition.partition) ":" (offset) }; }
             td.number { (partition.partition) }
-            td.number { (format::count(current)) }
+            td.number { (current.map_or("–".to_owned(), format::count)) }
             td.number { strong { (format::count(offset)) } }
-            td { @match offset.0.saturating_sub(current) {
-                0 => span.muted { "No change" },
-                change @ 1.. => { "Skips " (format::count(change)) },
-                change => { "Rereads " (format::count(change.unsigned_abs())) },
+            td { @match current.map(|current| offset.0.saturating_sub(current)) {
+                None => "Starts here",
+                Some(0) => span.muted { "No change" },
+                Some(change @ 1..) => { "Skips " (format::count(change)) },
+                Some(change) => { "Rereads " (format::count(change.unsigned_abs())) },
             } }
         }
     } };
     Ok(html! { form method="post" {
+        @if is_wide_shift { p.notice.warn { "The shift applies to each of these partitions. To skip one record, enter its partition." } }
         @if !plan.clamped.is_empty() {
             p.notice.plain { "The position is outside the log of " (format::plural(plan.clamped.len(), "partition")) ", so the nearest offset is used there." }
         }

@@ -5,15 +5,18 @@
 use maud::{Markup, html};
 
 use super::record;
-use super::topics::{partition_options, subpage, url};
+use super::topics::{available, partition_options, subpage, url};
 use crate::context::Context;
 use crate::error::{PageError, Result};
 use crate::layout::Page;
 use crate::params::link;
+use crate::range_reader::log_ranges;
+use crate::record_filter::Filter;
+use crate::scan::{Direction, PAGE_RECORDS};
 use crate::widgets::{self, field};
 use crate::{REQUEST_BYTES_MAX, record_text, registry, scan};
 use milena_client::record_json::{self, Header};
-use milena_client::{Destination, ProducerRecord};
+use milena_client::{Destination, KeyHash, ProducerRecord, TopicDescription};
 use milena_security::acl::{AclOperation, ResourceType};
 use milena_wire::model::is_hidden;
 use milena_wire::record::ConsumerRecord;
@@ -21,6 +24,11 @@ use milena_wire::record::schema_id::Part;
 
 const WITH_SCHEMA: &str = "schema";
 const SCHEMA_FIELDS: [&str; 3] = ["subject", "version", "message"];
+const HASHES: [(&str, &str, KeyHash); 3] = [
+    ("murmur2", "By key, as Java", KeyHash::Murmur2),
+    ("crc32", "By key, as librdkafka", KeyHash::Crc32),
+    ("fnv1a", "By key, as Sarama", KeyHash::Fnv1a),
+];
 const VALUE_FORMATS: [(&str, &str); 5] = [
     ("", "Text"),
     ("crlf", "Text with CRLF"),
@@ -38,6 +46,8 @@ struct Draft {
     key: Input,
     value: Input,
     headers: Input,
+    /// The topic from which a dead letter came, if the caller may describe it.
+    origin: Option<TopicDescription>,
     partition: String,
     /// The values of [`SCHEMA_FIELDS`] for the key and the value.
     schemas: [[String; 3]; 2],
@@ -72,8 +82,17 @@ impl Draft {
                 .map_or(("null", String::new()), value_text),
             headers: headers_text(&record),
             partition: record.partition.to_string(),
-            schemas: Default::default(),
+            ..Draft::default()
         };
+        if let Some(origin) = record::origin(&record)
+            && let Ok(topic) = cx.describe_topic(&origin.topic).await
+        {
+            draft.partition = origin
+                .partition
+                .map(|index| index.to_string())
+                .unwrap_or_default();
+            draft.origin = Some(topic);
+        }
         for part in Part::BOTH {
             if let Some((json, schema)) = registry::editable(cx, &record, part).await {
                 *part.select(&mut draft.key, &mut draft.value) = (WITH_SCHEMA, json);
@@ -152,6 +171,7 @@ pub(crate) async fn form(cx: &Context) -> Result<Page> {
         key,
         value,
         headers,
+        origin,
         partition,
         schemas,
     } = Draft::load(cx).await?;
@@ -162,10 +182,8 @@ pub(crate) async fn form(cx: &Context) -> Result<Page> {
         .then_some((WITH_SCHEMA, "With a schema"));
     let fields = html! {
         @if is_copy { p { "This appends a new record with the current time. The original stays as it is." } }
-        div.row.uneven {
-            (field(cx, "destination", "Topic").initial(&topic.name).required().input("text"))
-            (field(cx, "partition", "Partition").initial(&partition).select(partition_options(&topic, "Automatic")))
-        }
+        @if origin.is_some() { p { "This dead letter returns to the topic and the partition that its headers name. All groups of that topic receive it." } }
+        (destination_fields(cx, origin.as_ref().unwrap_or(&topic), &partition))
         div.row.uneven {
             (field(cx, "key", "Key").initial(&key.1).hint("Empty text is a null key.").input("text"))
             (field(cx, "key-format", "Key format").initial(key.0).select([("", "Text"), ("hex", "Hex")].into_iter().chain(with_schema)))
@@ -193,6 +211,102 @@ pub(crate) async fn form(cx: &Context) -> Result<Page> {
     ))
 }
 
+fn destination_fields(cx: &Context, topic: &TopicDescription, partition: &str) -> Markup {
+    let mut options = partition_options(topic, "Automatic");
+    options.splice(
+        1..1,
+        HASHES.map(|(value, label, _)| (value.to_owned(), label.to_owned())),
+    );
+    html! { div.row.uneven {
+        (field(cx, "destination", "Topic").initial(&topic.name).required().input("text"))
+        (field(cx, "partition", "Partition").initial(partition).select(options))
+    } }
+}
+
+/// Returns the partition that the form selects, or `None` to leave the choice to the producer.
+async fn partition(
+    cx: &Context,
+    topic: &TopicDescription,
+    key: Option<&[u8]>,
+) -> Result<Option<i32>> {
+    let count = topic.partitions.len().max(1);
+    let by_key = |hash: KeyHash| key.map(|key| hash.partition(key, count) as i32);
+    if let Some((.., hash)) = HASHES
+        .iter()
+        .find(|(value, ..)| *value == cx.params.get("partition"))
+    {
+        return Ok(by_key(*hash));
+    }
+    if let Some(index) = cx.params.optional_number("partition")? {
+        return Ok(Some(index));
+    }
+    // The copy of a record that has been deleted meanwhile is sent like a new one.
+    let Ok(Some(original)) = source(cx).await else {
+        return Ok(None);
+    };
+    let origin = record::origin(&original).filter(|origin| origin.topic == topic.name);
+    let (index, original_count) = match origin.and_then(|origin| origin.partition) {
+        Some(index) => (index, count),
+        None => (
+            original.partition,
+            cx.topic().await?.partitions.len().max(1),
+        ),
+    };
+    let Some(original_key) = original.key.as_deref() else {
+        return Ok(None);
+    };
+    if key == Some(original_key) && count == original_count {
+        return Ok(Some(index));
+    }
+    // Another key or count is hashed as the original's producer probably did.
+    let explains = |hash: &KeyHash| hash.partition(original_key, original_count) as i32 == index;
+    let hashes = Vec::from_iter(HASHES.iter().map(|(.., hash)| *hash).filter(explains));
+    Ok(likeliest(cx, hashes).await?.and_then(by_key))
+}
+
+/// Returns the hash that explains the partitions of the most recent records of the source topic, or
+/// the first of several.
+async fn likeliest(cx: &Context, hashes: Vec<KeyHash>) -> Result<Option<KeyHash>> {
+    if hashes.len() < 2 {
+        return Ok(hashes.first().copied());
+    }
+    let topic = cx.topic().await?;
+    let count = topic.partitions.len().max(1);
+    let ranges = log_ranges(
+        cx,
+        &topic.name,
+        &available(&topic.partitions),
+        Default::default(),
+    )
+    .await?;
+    let explaining = async |_: &Context, record: &ConsumerRecord, _| {
+        let explains = |hash: &&KeyHash| {
+            record
+                .key
+                .as_ref()
+                .is_some_and(|key| hash.partition(key, count) as i32 == record.partition)
+        };
+        Vec::from_iter(hashes.iter().filter(explains).copied())
+    };
+    let sample = scan::scan(
+        cx,
+        &Filter::of(cx)?,
+        ranges,
+        Direction::NewestFirst,
+        PAGE_RECORDS,
+        explaining,
+    )
+    .await?;
+    let votes = |hash: &&KeyHash| {
+        sample
+            .items
+            .iter()
+            .filter(|fitting| fitting.contains(hash))
+            .count()
+    };
+    Ok(hashes.iter().rev().max_by_key(votes).copied())
+}
+
 /// The style sheet shows these fields only while the format before them needs a schema.
 fn schema_fields(cx: &Context, part: Part, initial: &[String; 3]) -> Markup {
     let [subject, version, message] = SCHEMA_FIELDS.map(|it| format!("{}-{it}", part.name()));
@@ -212,7 +326,7 @@ pub(crate) async fn send(cx: &Context) -> Result<String> {
     let topic = cx.params.required(name)?.trim().to_owned();
     cx.audit("topic", &topic);
     // Describing the topic first keeps the producer from creating it.
-    let partitions = cx.describe_topic(&topic).await?.partitions;
+    let described = cx.describe_topic(&topic).await?;
     let mut headers = headers(cx)?;
     let mut parts = [key(cx)?, value(cx)?];
     for (part, bytes) in Part::BOTH.into_iter().zip(&mut parts) {
@@ -228,12 +342,18 @@ pub(crate) async fn send(cx: &Context) -> Result<String> {
         }
     }
     let [key, value] = parts;
+    let partition = partition(cx, &described, key.as_deref()).await?;
     let mut record = ProducerRecord::new(value).key(key);
     for (name, value) in &headers {
         record = record.header(name, value.as_deref());
     }
-    let destination = match cx.params.optional_number::<i32>("partition")? {
-        Some(index) if partitions.iter().all(|it| it.partition != index) => {
+    let destination = match partition {
+        Some(index)
+            if described
+                .partitions
+                .iter()
+                .all(|info| info.partition != index) =>
+        {
             return Err(PageError::invalid(format!(
                 "{topic} has no partition {index}."
             )));

@@ -6,12 +6,13 @@ use maud::{Markup, html};
 
 use crate::context::Context;
 use crate::error::{PageError, Result};
+use crate::format;
 use crate::layout::Page;
 use crate::params::link;
 use crate::widgets::{self, field, name, table};
-use crate::{format, units};
 use milena_security::acl::AclOperation;
 use milena_security::{QuotaEntity, QuotaKey, QuotaName};
+use milena_toolkit::units;
 
 /// The name that stands for the default entity, as in Kafka's tools.
 const DEFAULT: &str = "<default>";

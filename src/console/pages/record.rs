@@ -16,13 +16,15 @@ use crate::format;
 use crate::layout::Page;
 use crate::params::link;
 use crate::range_reader::{RangeReader, Ranges, Status, log_ranges};
+use crate::record_filter::Filter;
 use crate::record_text::{self, Token};
 use crate::response::{self, Body};
 use crate::scan::{self, Direction};
 use crate::widgets;
 use milena_client::deserializer::Deserializer;
 use milena_client::{IsolationLevel, record_json};
-use milena_wire::model::{is_internal, shown};
+use milena_toolkit::dead_letter::{self, Origin};
+use milena_wire::model::{Timestamp, is_internal, shown, truncate_utf8};
 use milena_wire::record::ConsumerRecord;
 
 /// The number of bytes of a key or value that the page shows.
@@ -112,9 +114,14 @@ pub(crate) async fn neighbour(cx: &Context, direction: Direction) -> Result<Resp
         partition,
         direction.rest_of(&log_range(cx, partition).await?, position),
     )];
-    let scan = scan::scan(cx, topic, ranges.into(), direction, 1, async |_, it, _| {
-        it.offset.0
-    })
+    let scan = scan::scan(
+        cx,
+        &Filter::of(cx)?,
+        ranges.into(),
+        direction,
+        1,
+        async |_, it, _| it.offset.0,
+    )
     .await?;
     let page = |offset| record_url("/topic/record", topic, partition, offset);
     Ok(response::redirect(
@@ -142,9 +149,13 @@ fn actions(cx: &Context, record: &ConsumerRecord) -> Markup {
         a.button.small rel="next" href=(to("/topic/record/next")) title="Next record (j)" { "Next" }
         button.small.copy type="button" data-url=(to("/topic/record/text"))
             title="Copy the whole record, in the format of the export" { "Copy as JSON" }
+        @if let Some(Origin { topic, partition: Some(partition), offset: Some(offset) }) = origin(record) {
+            a.button.small href=(record_url("/topic/record", &topic, partition, offset)) title="The record from which this dead letter was made" { "Original" }
+        }
         // The form can send to another topic, so it needs no permission on this one.
         @if cx.is_writable() && !is_internal(&record.topic) {
             a.button.small href=(link("/topic/produce", &[("topic", &record.topic), ("source", &source)])) { "Send again" }
+            a.button.small href=(to("/topic/record/skip")) title="Let a group continue after this record" { "Skip in a group" }
         }
     } }
 }
@@ -154,10 +165,7 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
     let (record, status) = requested(cx).await?;
     let _memory = cx.state.record_memory.reserve(record.memory_bytes())?;
     let displayed = Displayed::of(cx, &record).await;
-    let headers = html! { dl.headers { @for (name, value) in record.headers.iter().take(SHOWN_HEADERS_MAX) {
-        dt { code { (shown(name)) } }
-        dd { (preview(value.as_deref(), 2_000)) }
-    } } };
+    let headers = headers(&record);
     let body = html! { div.record {
         (actions(cx, &record))
         @if let Some((tone, label, meaning)) = describe(status) {
@@ -176,6 +184,42 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
     };
     let page = Page::new(format!("Offset {}", record.offset), body).subtitle(subtitle);
     Ok(page.parent(&record.topic, url(cx, "/topic/records")))
+}
+
+/// Returns the topic and the position that the headers of a dead letter name.
+pub(super) fn origin(record: &ConsumerRecord) -> Option<Origin> {
+    dead_letter::origin(
+        record
+            .headers
+            .iter()
+            .map(|(name, value)| (&**name, value.as_deref())),
+    )
+}
+
+/// Text with several lines, such as a stack trace, keeps them until the page has its share of bytes.
+fn headers(record: &ConsumerRecord) -> Markup {
+    let mut remaining = SHOWN_BYTES_MAX;
+    let mut content = |name: &str, value: Option<&[u8]>| {
+        if let Some(number) = value.and_then(|bytes| dead_letter::binary_number(name, bytes)) {
+            let time = name
+                .ends_with("timestamp")
+                .then(|| format::exact_time(Timestamp(number)));
+            return html! { code { (number) } @if let Some(time) = time { span.muted { " (" (time) " UTC)" } } };
+        }
+        let lines = value
+            .and_then(record_text::as_text)
+            .filter(|text| text.trim_end().contains('\n') && remaining > 0);
+        let Some(lines) = lines else {
+            return preview(value, 2_000);
+        };
+        let start = truncate_utf8(lines, remaining);
+        remaining -= lines.len().min(remaining);
+        html! { pre tabindex="0" { "\n" (record_text::visible(&start.replace("\r\n", "\n"))) @if start.len() < lines.len() { "…" } } }
+    };
+    html! { dl.headers { @for (name, value) in record.headers.iter().take(SHOWN_HEADERS_MAX) {
+        dt { code { (shown(name)) } }
+        dd { (content(name, value.as_deref())) }
+    } } }
 }
 
 /// Shows a key or value in the view that the parameter `name` selects.

@@ -1,4 +1,4 @@
-//! The streamed responses: the live tail as server-sent events, and the export as JSON Lines.
+//! The live tail as server-sent events, and the limits that it shares with exports.
 
 use std::collections::VecDeque;
 use std::fmt::Write as _;
@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use hyper::header::CONTENT_DISPOSITION;
 use hyper::{Response, StatusCode};
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::task::spawn_local;
@@ -16,19 +15,20 @@ use tokio::time::{Instant, sleep, timeout};
 use super::records::{self, Selection};
 use crate::context::Context;
 use crate::error::{PageError, Result};
+use crate::proxy;
 use crate::range_reader::{RangeReader, Ranges, log_ranges};
 use crate::record_filter::{self, Filter};
 use crate::response::{self, Body};
 use crate::scan::{self, Cursor};
-use crate::{audit, proxy};
-use milena_client::{IsolationLevel, record_json};
+use milena_client::IsolationLevel;
+use milena_toolkit::export::Fields;
 use milena_wire::CollectTree as _;
 use milena_wire::model::shown;
 
 /// The time after which a stream ends. The browser then resumes a tail at its last position.
-const STREAM_TIME: Duration = Duration::from_secs(600);
+pub(super) const STREAM_TIME: Duration = Duration::from_secs(600);
 /// The time for which the browser of a tail, or a partition, may make no progress.
-const STALL_TIME: Duration = Duration::from_secs(20);
+pub(super) const STALL_TIME: Duration = Duration::from_secs(20);
 const TAIL_INTERVAL: Duration = Duration::from_millis(500);
 /// The limits of a tail in each interval. Older records are skipped and counted.
 const TAIL_ROWS: usize = 25;
@@ -36,7 +36,7 @@ const TAIL_RECORDS: i64 = 2_000;
 /// The number of rows that the page keeps.
 const UNDECIDED_MAX: usize = 200;
 
-fn stream_permit(cx: &Context) -> Result<OwnedSemaphorePermit> {
+pub(super) fn stream_permit(cx: &Context) -> Result<OwnedSemaphorePermit> {
     let permit = Arc::clone(&cx.state.streams).try_acquire_owned();
     permit.map_err(|_| {
         PageError::Throttled("Too many live tails and exports are running on this node.")
@@ -51,7 +51,7 @@ async fn send(sender: &mpsc::Sender<Bytes>, chunk: String) -> bool {
     )
 }
 
-fn check_session(cx: &Context) -> Result<()> {
+pub(super) fn check_session(cx: &Context) -> Result<()> {
     let ended = || PageError::Denied("The session has ended.".to_owned());
     cx.is_session_valid().then_some(()).ok_or_else(ended)
 }
@@ -74,6 +74,7 @@ pub(crate) async fn tail(cx: &Rc<Context>, last_event: Option<&str>) -> Result<R
             .collect_tree(),
         reader: RangeReader::new(cx, &topic.name)?,
         filter: Filter::of(cx)?,
+        fields: record_filter::fields(cx)?,
         undecided: scan::parse_cursor(cx.params.get("undecided"))?,
         topic: topic.name,
     };
@@ -121,6 +122,7 @@ struct Tail {
     cursor: Cursor,
     reader: RangeReader,
     filter: Filter,
+    fields: Option<Fields>,
     /// The partition and offset of the shown rows whose status will change, oldest first.
     undecided: Vec<(i32, i64)>,
 }
@@ -152,7 +154,9 @@ impl Tail {
         while !self.reader.is_done() {
             for (record, status) in self.reader.poll().await? {
                 if undecided.contains(&(record.partition, record.offset.0)) {
-                    let row = records::row(cx, &record, status).await.into_string();
+                    let row = records::row(cx, &record, status, self.fields.as_ref())
+                        .await
+                        .into_string();
                     let _ = writeln!(events, "event: decided\ndata: {row}\n");
                 }
             }
@@ -177,7 +181,9 @@ impl Tail {
             for (record, status) in self.reader.poll().await? {
                 if self.filter.matches(cx, &record, status).await? {
                     // The row is short, while the record keeps its batch in memory.
-                    let row = records::row(cx, &record, status).await.into_string();
+                    let row = records::row(cx, &record, status, self.fields.as_ref())
+                        .await
+                        .into_string();
                     let undecided =
                         (!status.is_final()).then_some((record.partition, record.offset.0));
                     rows.push_back((record.timestamp.0, row, undecided));
@@ -218,81 +224,6 @@ fn keep_newest(ranges: &mut Ranges) -> i64 {
     skipped
 }
 
-pub(crate) async fn export(cx: &Rc<Context>) -> Result<Response<Body>> {
-    let permit = stream_permit(cx)?;
-    let topic = cx.topic().await?;
-    let selection = Selection::of(cx, &topic).await?;
-    if let Some(index) = selection.unavailable.first() {
-        let message =
-            format!("Partition {index} is unavailable, so the export would be incomplete.");
-        return Err(PageError::Unavailable(message));
-    }
-    let filter = Filter::of(cx)?;
-    let mut reader = RangeReader::new(cx, &topic.name)?;
-    reader.start(cx, selection.ranges).await?;
-    audit::Entry::new(cx).finish(None);
-    let cx = Rc::clone(cx);
-    let (sender, receiver) = mpsc::channel(1);
-    spawn_local(async move {
-        let _permit = permit;
-        end_with_failure(write_records(&cx, reader, &filter, &sender), &sender).await;
-    });
-    let response = response::new(StatusCode::OK, "application/jsonl", Body::Stream(receiver));
-    let disposition = format!("attachment; filename=\"{}.jsonl\"", topic.name);
-    Ok(response::with_header(
-        response,
-        CONTENT_DISPOSITION,
-        &disposition,
-    ))
-}
-
-/// Runs an export within its time limit, and appends the error line if it fails.
-async fn end_with_failure(export: impl Future<Output = Result<()>>, sender: &mpsc::Sender<Bytes>) {
-    let error = match timeout(STREAM_TIME, export).await {
-        Ok(Ok(())) => return,
-        Ok(Err(error)) => error,
-        Err(_) => PageError::Unavailable("The export reached its time limit.".to_owned()),
-    };
-    // Without this line, the file would look complete. The wait ends at the connection's deadline,
-    // which aborts the response.
-    let line = record_json::failed_export_line(&error);
-    let _ = sender.send(line.into()).await;
-}
-
-async fn write_records(
-    cx: &Context,
-    mut reader: RangeReader,
-    filter: &Filter,
-    sender: &mpsc::Sender<Bytes>,
-) -> Result<()> {
-    let mut last_progress = Instant::now();
-    while !reader.is_done() {
-        check_session(cx)?;
-        let records = reader.poll().await?;
-        let mut lines = String::new();
-        for (record, status) in &records {
-            if filter.matches(cx, record, *status).await? {
-                lines += &record_json::export_line(record);
-            }
-        }
-        // A slow link empties the socket's buffer in bursts, so only the export's time limit applies.
-        if sender.is_closed() || !(lines.is_empty() || sender.send(lines.into()).await.is_ok()) {
-            return Err(PageError::Unavailable(
-                "The download was cancelled.".to_owned(),
-            ));
-        }
-        if !records.is_empty() {
-            last_progress = Instant::now();
-        } else if last_progress.elapsed() > STALL_TIME {
-            return Err(PageError::Unavailable(
-                "A partition did not respond.".to_owned(),
-            ));
-        }
-        tokio::task::yield_now().await;
-    }
-    Ok(())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -303,29 +234,5 @@ mod tests {
         ranges.extend([(0, 0..15), (1, 0..TAIL_RECORDS)]);
         assert_eq!(keep_newest(&mut ranges), 15);
         assert_eq!([&ranges[&0], &ranges[&1]], [&(0..15), &(15..TAIL_RECORDS)]);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_download_that_pauses_beyond_the_time_limit_ends_with_an_error_line() {
-        let (sender, mut receiver) = mpsc::channel(1);
-        let export = async move {
-            let records = async {
-                while sender.send("record\n".into()).await.is_ok() {}
-                Ok(())
-            };
-            end_with_failure(records, &sender).await;
-        };
-        let download = async {
-            sleep(STREAM_TIME + 2 * STALL_TIME).await;
-            let mut file = String::new();
-            while let Some(chunk) = receiver.recv().await {
-                file += str::from_utf8(&chunk).unwrap();
-            }
-            file
-        };
-        let ((), file) = tokio::join!(export, download);
-        let (records, last) = file.split_once('\n').unwrap();
-        assert_eq!(records, "record");
-        assert!(last.starts_with(r#"{"error":"#), "{last}");
     }
 }

@@ -1,6 +1,7 @@
 //! The record browser: the newest records of a topic, or those from an offset or a time.
 
 use maud::{Markup, html};
+use tokio::time::Instant;
 
 use super::topics::{available, partition_options, tabbed};
 use crate::context::Context;
@@ -9,11 +10,13 @@ use crate::error::{PageError, Result};
 use crate::layout::Page;
 use crate::params::link;
 use crate::range_reader::{Ranges, Status, log_ranges};
-use crate::scan::{self, Cursor, Direction, PAGE_RECORDS, Scan};
+use crate::record_filter::Filter;
+use crate::scan::{self, Cursor, Direction, PAGE_RECORDS, READ_TIME, Scan};
 use crate::widgets::{self, Tone, badge, field, table};
 use crate::{format, record_filter, record_text};
 use milena_client::{OffsetSpec, TopicDescription};
 use milena_security::acl::{AclOperation, ResourceType};
+use milena_toolkit::export::Fields;
 use milena_wire::CollectTree as _;
 use milena_wire::model::{TopicPartition, shown};
 use milena_wire::record::ConsumerRecord;
@@ -73,11 +76,15 @@ impl Selection {
     /// Also returns the position before which the previous page ends.
     ///
     /// In both parameters, a partition without a position is at its first record.
-    async fn scan_page(&self, cx: &Context, topic: &str) -> Result<(Scan<Markup>, Option<Cursor>)> {
+    async fn scan_page(
+        &self,
+        cx: &Context,
+        filter: &Filter,
+    ) -> Result<(Scan<Markup>, Option<Cursor>)> {
         let before: Cursor = scan::parse_cursor(cx.params.get("before"))?;
         if !before.is_empty() {
             let mut scan = self
-                .scan(cx, topic, &before, self.direction.reversed())
+                .scan(cx, filter, &before, self.direction.reversed())
                 .await?;
             // Without earlier matches, the first page is shown.
             if !scan.items.is_empty() || scan.next.is_some() {
@@ -93,7 +100,7 @@ impl Selection {
             start.extend(all.map(|index| (*index, i64::MAX)));
         }
         Ok((
-            self.scan(cx, topic, &start, self.direction).await?,
+            self.scan(cx, filter, &start, self.direction).await?,
             previous,
         ))
     }
@@ -102,7 +109,7 @@ impl Selection {
     async fn scan(
         &self,
         cx: &Context,
-        topic: &str,
+        filter: &Filter,
         start: &Cursor,
         direction: Direction,
     ) -> Result<Scan<Markup>> {
@@ -110,7 +117,11 @@ impl Selection {
         for (index, range) in &mut ranges {
             *range = direction.rest_of(range, start.get(index).copied().unwrap_or(0));
         }
-        let mut scan = scan::scan(cx, topic, ranges, direction, PAGE_RECORDS, row).await?;
+        let fields = record_filter::fields(cx)?;
+        let row = async |cx: &Context, record: &ConsumerRecord, status| {
+            row(cx, record, status, fields.as_ref()).await
+        };
+        let mut scan = scan::scan(cx, filter, ranges, direction, PAGE_RECORDS, row).await?;
         if let Some(next) = &mut scan.next {
             next.retain(|index, position| *position > self.ranges[index].start);
             next.extend(
@@ -121,11 +132,25 @@ impl Selection {
         }
         Ok(scan)
     }
+
+    /// Returns how many percent of the offsets come before `next` in the order of the search.
+    fn percent_before(&self, next: &Cursor) -> i64 {
+        let length = |range: &std::ops::Range<i64>| range.end - range.start;
+        let rest = self.ranges.iter().map(|(index, range)| {
+            length(
+                &self
+                    .direction
+                    .rest_of(range, next.get(index).copied().unwrap_or(0)),
+            )
+        });
+        let all: i64 = self.ranges.values().map(length).sum();
+        (all - rest.sum::<i64>()).saturating_mul(100) / all.max(1)
+    }
 }
 
 /// Starts each range at the `time` parameter. Returns the partitions whose lookup failed.
 async fn start_at_time(cx: &Context, topic: &str, ranges: &mut Ranges) -> Result<Vec<i32>> {
-    let spec = OffsetSpec::ForTimestamp(cx.params.time("time")?);
+    let spec = OffsetSpec::ForTimestamp(cx.params.time("time", cx.now())?);
     let request = ranges
         .keys()
         .map(|index| (TopicPartition::new(topic, *index), spec));
@@ -159,17 +184,23 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
 }
 
 fn controls(cx: &Context, topic: &TopicDescription) -> Markup {
-    html! { form.toolbar role="search" {
+    html! { form.toolbar #search role="search" {
         (widgets::hidden(cx, &["topic"]))
         (field(cx, "from", "Start at").select([("", "Newest"), ("oldest", "Oldest"), ("offset", "Offset"), ("time", "Time")]))
         (field(cx, "offset", "Offset").input("number"))
-        (field(cx, "time", "Time (UTC)").input("datetime-local"))
+        (widgets::time_field(cx))
         (field(cx, "partition", "Partition").select(partition_options(topic, "All")))
         (field(cx, "q", "Containing").input("search"))
         (field(cx, "in", "In").select([("", "Any part"), ("key", "Key"), ("value", "Value"), ("headers", "Headers")]))
         div.conditions {
-            (field(cx, "field", "JSON field").example("user.id = 42").input("search"))
+            (field(cx, "field", "Filter").example("key = customer-4 and (total > 5 or not paid = true)").input("search"))
             (field(cx, "header", "Header").example("source = web").input("search"))
+            (field(cx, "fields", "Only these fields").example("key, customer.id").input("search"))
+        }
+        div.conditions {
+            label.check title="Consider only the latest committed record of each key" {
+                input type="checkbox" name="latest" checked[cx.params.has("latest")]; "Latest of each key"
+            }
             label.check title="Show what a read_committed consumer receives" {
                 input type="checkbox" name="committed" checked[cx.params.has("committed")]; "Committed only"
             }
@@ -180,29 +211,31 @@ fn controls(cx: &Context, topic: &TopicDescription) -> Markup {
 
 async fn results(cx: &Context, topic: &TopicDescription) -> Result<Markup> {
     let selection = Selection::of(cx, topic).await?;
-    let (scan, previous) = selection.scan_page(cx, &topic.name).await?;
+    let mut filter = Filter::of(cx)?;
+    if cx.params.has("latest") {
+        let _permit = cx.state.scans.acquire().await;
+        filter
+            .find_latest(cx, &selection.ranges, Instant::now() + READ_TIME)
+            .await?;
+    }
+    let (scan, previous) = selection.scan_page(cx, &filter).await?;
     let ends = selection
         .ranges
         .iter()
         .map(|(index, it)| (*index, it.end))
         .collect_tree();
     let missing = [&selection.unavailable[..], &scan.timed_out].concat();
-    let to = |path, cursor| {
-        cx.params
-            .link_with(path, &[("cursor", cursor), ("before", "")])
-    };
-    let ends = scan::format_cursor(&ends);
+    let tail = cx.params.link_with(
+        "/topic/tail",
+        &[("cursor", &scan::format_cursor(&ends)), ("before", "")],
+    );
+    let is_live = previous.is_none()
+        && selection.direction == Direction::NewestFirst
+        && !cx.params.has("latest");
     let rows = html! { @for row in &scan.items { (row) } };
     Ok(html! {
-        div.statusbar {
-            span #status role="status" { (summary(cx, &scan)) }
-            @if previous.is_none() && selection.direction == Direction::NewestFirst {
-                button.small #tail type="button" aria-pressed="false"
-                    data-url=(to("/topic/tail", &ends)) { "Live tail" }
-            }
-            a.button.small href=(to("/topic/export", ""))
-                title="Download all matching records as JSON Lines" { "Export" }
-        }
+        (status_bar(cx, &summary(cx, &selection, &scan), is_live.then_some(&tail)))
+        @for note in filter.notes() { p.notice.warn { (note) } }
         @if !missing.is_empty() {
             p.notice.warn { "The records of " (format::numbered("partition", &missing)) " are not shown, because no leader responded." }
         }
@@ -216,13 +249,31 @@ async fn results(cx: &Context, topic: &TopicDescription) -> Result<Markup> {
             (widgets::empty("No matching records", &html! { @if scan.next.is_some() {
                 "Only a part of the topic was searched. Continue to search further."
             } @else {
-                "Text is found in any case. A condition compares with = != < <= > >=, or finds text with ~."
+                "Text is found in any case. A condition compares with = != < <= > >=, or finds text with ~. Combine conditions with and, or, not and parentheses."
             } }))
         } @else if missing.is_empty() {
             (widgets::empty("No records here", &html! { "Produce a record, or use the live tail to watch records arrive." }))
         } }
         (pager(cx, selection.direction, previous, scan.next))
     })
+}
+
+/// Its buttons submit the search form, so that they use the filter as it is typed.
+fn status_bar(cx: &Context, summary: &str, tail: Option<&str>) -> Markup {
+    let formats = [
+        ("", "JSON, as stored"),
+        ("decoded-json", "JSON, decoded"),
+        ("csv", "CSV"),
+    ];
+    html! { div.statusbar {
+        span #status role="status" { (summary) }
+        @if let Some(url) = tail { button.small #tail type="button" aria-pressed="false" data-url=(url) { "Live tail" } }
+        button.small #count form="search" formaction="/topic/count" title="Count all matching records" { "Count" }
+        select #format name="format" form="search" aria-label="Format of the export" { @for (value, label) in formats {
+            option value=(value) selected[value == cx.params.get("format")] { (label) }
+        } }
+        button.small form="search" formaction="/topic/export" title="Download all matching records" { "Export" }
+    } }
 }
 
 fn pager(
@@ -247,15 +298,17 @@ fn pager(
     } } }
 }
 
-fn summary(cx: &Context, scan: &Scan<Markup>) -> String {
+fn summary(cx: &Context, selection: &Selection, scan: &Scan<Markup>) -> String {
     let shown = format::plural(scan.items.len(), "record");
     if !record_filter::is_set(cx) {
         return shown + " shown";
     }
-    let rest = if scan.next.is_some() {
-        "more remain"
-    } else {
-        "search complete"
+    let rest = match &scan.next {
+        Some(next) => format!(
+            "more remain after {}% of the records",
+            selection.percent_before(next)
+        ),
+        None => "search complete".to_owned(),
     };
     let searched = format::count(scan.records_read);
     format!(
@@ -300,14 +353,23 @@ pub(super) fn describe(status: Status) -> Option<(Tone, &'static str, &'static s
 }
 
 /// Renders a record as a table row without line breaks, which the live tail relies on.
-pub(super) async fn row(cx: &Context, record: &ConsumerRecord, status: Status) -> Markup {
+pub(super) async fn row(
+    cx: &Context,
+    record: &ConsumerRecord,
+    status: Status,
+    fields: Option<&Fields>,
+) -> Markup {
     let target = record_url(
         "/topic/record",
         &record.topic,
         record.partition,
         record.offset.0,
     );
-    let Displayed { key, value } = Displayed::of(cx, record).await;
+    let mut displayed = Displayed::of(cx, record).await;
+    if let Some(fields) = fields {
+        displayed.value.bytes = Some(fields.object(&displayed.view(record)).into());
+    }
+    let Displayed { key, value } = displayed;
     html! { tr.aborted[status == Status::Aborted].undecided[!status.is_final()] data-record={ (record.partition) "." (record.offset) } {
         td {
             button.expand type="button" aria-expanded="false" aria-label="Details" {}

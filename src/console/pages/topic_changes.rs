@@ -7,11 +7,12 @@ use maud::html;
 use super::topics::{partition_options, subpage, url};
 use crate::context::Context;
 use crate::error::{PageError, Result, all_applied, single};
+use crate::format;
 use crate::layout::Page;
 use crate::params::link;
 use crate::widgets::{self, field};
-use crate::{format, units};
 use milena_client::{NewPartitions, NewTopic};
+use milena_toolkit::units;
 use milena_wire::CollectTree as _;
 use milena_wire::model::{Offset, TopicPartition};
 

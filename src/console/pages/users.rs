@@ -39,7 +39,7 @@ pub(crate) async fn list(cx: &Context) -> Result<Page> {
             td { (credential.mechanism) }
             td.number { (credential.iterations) }
             td.links {
-                a href=(link("/acls", &[("q", &format!("User:{user}"))])) { "ACLs" }
+                a href=(link("/acls", &[("user", user)])) { "ACLs" }
                 @if may_alter { a href=(to("/users/set")) { "Change password" } a.destructive href=(to("/users/delete")) { "Delete" } }
             }
         }

@@ -1,164 +1,168 @@
-//! A comparison such as `total>=100`, for a JSON field or a header.
+//! A comparison such as `total>=100`.
 
+use std::cell::Cell;
 use std::cmp::Ordering;
 
-use super::instant::Instant;
-use crate::error::{PageError, Result};
+use super::InvalidFilter;
+use crate::decimal::Decimal;
+use crate::field::Datum;
+use crate::json_path::{split_unquoted, unquote};
 use crate::text_search::TextSearch;
+use crate::time::{self, Instant};
 use milena_client::record_json;
-use milena_wire::model::shown;
+use milena_wire::model::{Timestamp, shown};
 
-const OPERATOR_CHARS: [char; 5] = ['=', '!', '<', '>', '~'];
+pub(super) const OPERATOR_CHARS: [char; 5] = ['=', '!', '<', '>', '~'];
 
-pub(super) enum Condition {
+enum Operator {
     Exists,
     Contains(TextSearch),
-    Equals(String),
-    Differs(String),
-    Ordered(fn(Ordering) -> bool, String),
+    Equals,
+    Differs,
+    Ordered(fn(Ordering) -> bool),
+}
+
+/// An operator, and its operand in each form in which it can be compared.
+pub(super) struct Condition {
+    operator: Operator,
+    text: String,
+    number: Option<Decimal>,
+    instant: Option<Instant>,
+    /// The form for the record's own time, which may also be given as an age.
+    time: Option<Timestamp>,
+    is_quoted: bool,
+    has_met_time: Cell<bool>,
 }
 
 impl Condition {
-    /// Returns the name and the condition that follows it, or `None` if `text` is blank.
-    pub(super) fn parse(text: &str) -> Result<Option<(&str, Condition)>> {
+    /// Returns the name and the condition that follows it. `now` is the end of an age.
+    pub(super) fn parse(text: &str, now: Timestamp) -> Result<(&str, Condition), InvalidFilter> {
         let text = text.trim();
-        if text.is_empty() {
-            return Ok(None);
-        }
-        let invalid = || {
-            PageError::invalid(format!(
-                "“{}” is not a condition. Enter one name, one of = != < <= > >= ~, and one value. Put text with special characters in double quotes.",
-                shown(text)
-            ))
-        };
+        let invalid = || InvalidFilter::Condition(text.to_owned());
         let (name, rest) = split_unquoted(text, &OPERATOR_CHARS);
         let operand = rest.trim_start_matches(OPERATOR_CHARS);
         let operator = &rest[..rest.len() - operand.len()];
         let [name, operand] = [name, operand].map(str::trim);
         let value = unquote(operand);
-        // These would be taken for text, and silently match nothing.
-        let is_compound = value == operand
-            && operand.contains(OPERATOR_CHARS)
-            && ["&&", "||", " and ", " or "]
-                .iter()
-                .any(|it| value.to_lowercase().contains(it));
-        let condition = match operator {
-            _ if name.is_empty() || is_compound => return Err(invalid()),
-            "" if split_unquoted(name, &[' ', ':']).1.is_empty() => Condition::Exists,
-            "=" | "==" => Condition::Equals(value),
-            "!=" => Condition::Differs(value),
+        let operator = match operator {
+            _ if name.is_empty() => return Err(invalid()),
+            "" if split_unquoted(name, &[' ', ':', '(', ')']).1.is_empty() => Operator::Exists,
+            "=" | "==" => Operator::Equals,
+            "!=" => Operator::Differs,
             _ if operand.is_empty() => return Err(invalid()),
-            "~" => Condition::Contains(TextSearch::new(&value)),
-            "<" => Condition::Ordered(Ordering::is_lt, value),
-            "<=" => Condition::Ordered(Ordering::is_le, value),
-            ">" => Condition::Ordered(Ordering::is_gt, value),
-            ">=" => Condition::Ordered(Ordering::is_ge, value),
+            "~" => Operator::Contains(TextSearch::new(&value)),
+            "<" => Operator::Ordered(Ordering::is_lt),
+            "<=" => Operator::Ordered(Ordering::is_le),
+            ">" => Operator::Ordered(Ordering::is_gt),
+            ">=" => Operator::Ordered(Ordering::is_ge),
             _ => return Err(invalid()),
         };
-        Ok(Some((name, condition)))
+        let condition = Condition {
+            operator,
+            number: Decimal::parse(&value),
+            instant: Instant::parse(&value),
+            time: time::parse_time(&value, now).ok(),
+            is_quoted: value != operand,
+            text: value,
+            has_met_time: Cell::new(false),
+        };
+        Ok((name, condition))
+    }
+
+    pub(super) fn is_existence(&self) -> bool {
+        matches!(self.operator, Operator::Exists)
+    }
+
+    /// Fails if the condition cannot hold for the time of a record.
+    pub(super) fn check_time(&self) -> Result<(), time::InvalidTime> {
+        let compares = !matches!(self.operator, Operator::Exists | Operator::Contains(_));
+        if compares && self.time.is_none() {
+            return Err(time::InvalidTime(self.text.clone()));
+        }
+        Ok(())
+    }
+
+    /// Returns a sentence about an operand that was probably not read as its author meant.
+    pub(super) fn note(&self, has_matches: bool) -> Option<String> {
+        if self.has_met_time.get() {
+            return self.check_time().err().map(|error| error.to_string());
+        }
+        let is_connective = |word: &str| {
+            ["and", "or", "&&", "||"].contains(&&*word.to_lowercase())
+                || word.contains(OPERATOR_CHARS)
+        };
+        let is_suspect = !self.is_quoted && self.text.split(' ').skip(1).any(is_connective);
+        (is_suspect && !has_matches).then(|| {
+            format!(
+                "“{}” was compared as one text. Combine whole conditions, as in status = new or status = paid.",
+                shown(&self.text)
+            )
+        })
+    }
+
+    pub(super) fn holds(&self, datum: Datum<'_>) -> bool {
+        match datum {
+            Datum::Json(json) => self.holds_for_json(json),
+            Datum::Bytes(bytes) => self.holds_for_text(bytes, false),
+            Datum::Null => !self.is_existence() && self.holds_for_json(b"null"),
+            Datum::Time(at) | Datum::Timestamp(at) => self.holds_for_time(at),
+        }
+    }
+
+    fn holds_for_time(&self, at: Timestamp) -> bool {
+        self.has_met_time.set(true);
+        let order = self.time.map(|operand| at.cmp(&operand));
+        match &self.operator {
+            Operator::Exists => true,
+            Operator::Contains(search) => search.is_in(time::format(at).as_bytes()),
+            Operator::Equals => order.is_some_and(Ordering::is_eq),
+            Operator::Differs => order.is_some_and(Ordering::is_ne),
+            Operator::Ordered(accepts) => order.is_some_and(accepts),
+        }
     }
 
     /// Tests a valid JSON value. An array matches if one element does, or for `!=` if all do.
-    pub(super) fn holds_for_json(&self, json: &[u8]) -> bool {
+    fn holds_for_json(&self, json: &[u8]) -> bool {
         let holds = |json: &[u8]| match json.first() {
             Some(b'"') => serde_json::from_slice(json)
-                .is_ok_and(|text: String| self.holds_for_text(text.as_bytes())),
-            Some(b'{' | b'[' | b'n') if matches!(self, Condition::Ordered(..)) => false,
-            _ => self.holds(json, true),
+                .is_ok_and(|text: String| self.holds_for_text(text.as_bytes(), false)),
+            Some(b'{' | b'[' | b'n') if matches!(self.operator, Operator::Ordered(_)) => false,
+            _ => self.holds_for_text(json, true),
         };
-        match self {
-            Condition::Exists => true,
+        match self.operator {
+            Operator::Exists => true,
             _ if !json.starts_with(b"[") => holds(json),
-            Condition::Differs(_) => record_json::parts(json).all(holds),
+            Operator::Differs => record_json::parts(json).all(holds),
             _ => record_json::parts(json).any(holds),
         }
     }
 
-    pub(super) fn holds_for_text(&self, text: &[u8]) -> bool {
-        self.holds(text, false)
-    }
-
     /// Only a JSON literal equals a number with other digits, so `"01067"` differs from `1067`.
-    fn holds(&self, actual: &[u8], is_literal: bool) -> bool {
-        let numeric = |operand: &Decimal| {
+    fn holds_for_text(&self, actual: &[u8], is_literal: bool) -> bool {
+        let numeric = || {
+            let operand = self.number.as_ref()?;
             Some(Decimal::parse(str::from_utf8(actual).ok()?)?.compare(operand))
         };
-        let temporal = |operand: &str| {
-            let operand = Instant::parse(operand)?;
-            Instant::parse(str::from_utf8(actual).ok()?)?.compare(&operand)
+        let temporal = || {
+            let operand = self.instant.as_ref()?;
+            Instant::parse(str::from_utf8(actual).ok()?)?.compare(operand)
         };
-        let equals = |operand: &str| {
-            actual == operand.as_bytes()
-                || temporal(operand) == Some(Ordering::Equal)
-                || (is_literal
-                    && Decimal::parse(operand).and_then(|it| numeric(&it)) == Some(Ordering::Equal))
+        let equals = || {
+            actual == self.text.as_bytes()
+                || temporal() == Some(Ordering::Equal)
+                || (is_literal && numeric() == Some(Ordering::Equal))
         };
-        match self {
-            Condition::Exists => true,
-            Condition::Contains(search) => search.is_in(actual),
-            Condition::Equals(operand) => equals(operand),
-            Condition::Differs(operand) => !equals(operand),
-            Condition::Ordered(accepts, operand) => match Decimal::parse(operand) {
-                Some(number) => numeric(&number).is_some_and(accepts),
-                // The unit of a number is unknown.
-                None if is_literal && Instant::parse(operand).is_some() => false,
-                None => {
-                    accepts(temporal(operand).unwrap_or_else(|| actual.cmp(operand.as_bytes())))
-                }
-            },
-        }
-    }
-}
-
-/// Splits before the first of `separators` that is outside double quotes.
-pub(super) fn split_unquoted<'a>(text: &'a str, separators: &[char]) -> (&'a str, &'a str) {
-    let mut is_quoted = false;
-    let end = text.find(|character| {
-        is_quoted ^= character == '"';
-        !is_quoted && separators.contains(&character)
-    });
-    text.split_at(end.unwrap_or(text.len()))
-}
-
-/// Removes the quotes of a JSON string, or single quotes.
-pub(super) fn unquote(text: &str) -> String {
-    let single = text.strip_prefix('\'').and_then(|it| it.strip_suffix('\''));
-    serde_json::from_str(text).unwrap_or_else(|_| single.unwrap_or(text).to_owned())
-}
-
-/// The number `sign × 0.digits × 10^exponent`. An `f64` would confuse neighbouring 64-bit ids.
-struct Decimal {
-    sign: i8,
-    exponent: i64,
-    /// Without leading or trailing zeros.
-    digits: String,
-}
-
-impl Decimal {
-    fn parse(text: &str) -> Option<Decimal> {
-        let (sign, text) = text.strip_prefix('-').map_or((1, text), |rest| (-1, rest));
-        let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
-        let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
-        let mut bytes = whole.bytes().chain(fraction.bytes()).peekable();
-        if bytes.peek().is_none() || !bytes.all(|byte| byte.is_ascii_digit()) {
-            return None;
-        }
-        let digits = [whole, fraction].concat();
-        let digits = digits.trim_start_matches('0');
-        Some(Decimal {
-            sign: if digits.is_empty() { 0 } else { sign },
-            exponent: i64::from(exponent.parse::<i32>().ok()?) + digits.len() as i64
-                - fraction.len() as i64,
-            digits: digits.trim_end_matches('0').to_owned(),
-        })
-    }
-
-    fn compare(&self, other: &Decimal) -> Ordering {
-        let magnitude = (self.exponent, &self.digits).cmp(&(other.exponent, &other.digits));
-        match (self.sign, other.sign) {
-            (1, 1) => magnitude,
-            (-1, -1) => magnitude.reverse(),
-            (own, other) => own.cmp(&other),
+        match &self.operator {
+            Operator::Exists => true,
+            Operator::Contains(search) => search.is_in(actual),
+            Operator::Equals => equals(),
+            Operator::Differs => !equals(),
+            Operator::Ordered(accepts) if self.number.is_some() => numeric().is_some_and(accepts),
+            // The unit of a number is unknown.
+            Operator::Ordered(_) if is_literal && self.instant.is_some() => false,
+            Operator::Ordered(accepts) => {
+                accepts(temporal().unwrap_or_else(|| actual.cmp(self.text.as_bytes())))
+            }
         }
     }
 }

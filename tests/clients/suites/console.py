@@ -94,7 +94,7 @@ def produce_and_export(site: Site) -> None:
     site.open("/topic/records", topic="orders", partition=0, offset=40, **{"from": "offset"})
     site.shows(MARKUP, "ff 00")
     with site.page.expect_download() as download:
-        site.page.get_by_role("link", name="Export").click()
+        site.page.get_by_role("button", name="Export").click()
     lines = [json.loads(line) for line in download.value.path().read_text().splitlines()]
     equal([(line["key"], line["value"], line["headers"]) for line in lines],
           [(MARKUP, value, [["<b>", "</b>"]]), ("", {"base64": base64.b64encode(b"\xff\0").decode()}, [["a", None], ["a", ""]])])
@@ -352,6 +352,15 @@ def rights(site: Site, guest: Site) -> None:
     site.follow("Delete")
     site.submit("Delete ACL")
     site.shows("No ACLs")
+    login = [f"-X{key}={value}" for key, value in site.kafka.items() if key != "log_level"]
+    harness.milena("configs", "--broker-defaults", "--add-config", "milena.acl.group.ops=User:guest", *login)
+    for principal in ("Group:ops", "Group:others", "User:guest2"):
+        site.open("/acls/create")
+        site.submit("Create ACL", principal=principal, operation="DESCRIBE", name="unused")
+    site.open_until("User:guest2", "/acls")
+    site.open("/users", q="guest")
+    site.follow("ACLs")
+    equal(site.page.locator("tbody td:first-child").all_inner_texts(), ["Group:ops"], "the principals of the user's ACLs")
     equal(site.post("/users/delete", user="guest", mechanism="SCRAM-SHA-256"), 303, "status of deleting the user")
     guest.open_until("Sign in", "/topics")
 
@@ -376,6 +385,11 @@ def dead_broker(site: Site, third: harness.Broker) -> None:
     true("Safe to stop" in label, f"the label on a phone is {label}")
     site.follow("orders", problems)
     site.shows("Decisions", "broker 3")
+    site.open("/health")
+    site.follow("Runbook")
+    expect(site.page.locator("h2:target")).to_be_in_viewport()
+    site.shows("milena why partition orders-0")
+    site.fits("runbook")
     site.open("/topic/records", topic="single")
     site.fits("offline-records")
     site.shows("The records of partition 0 are not shown")

@@ -1,5 +1,7 @@
 """The flows of the console's record browser. Each creates its own topic."""
+import csv
 import json
+import struct
 import time
 from typing import Any
 
@@ -25,7 +27,7 @@ def filters(site: Site) -> None:
         site.submit("Show", **{"q": "", "field": "", "header": "", **fields})
         equal(site.keys(), list(expected), f"keys for {fields}")
     with site.page.expect_download() as download:
-        site.page.get_by_role("link", name="Export").click()
+        site.page.get_by_role("button", name="Export").click()
     equal(json.loads(download.value.path().read_text())["key"], "0", "the exported key")
     site.submit("Show", field="total => 1")
     site.shows("is not a condition")
@@ -126,4 +128,84 @@ def transaction_status(site: Site) -> None:
     expect(values).to_have_text(["plain", "Aborted x", "Aborted x", "x", "x", "Aborted x"])
 
 
-FLOWS = [filters, uneven_partitions, expanded_rows, send_again, transaction_status]
+def records_of(site: Site, topic: str, count: int) -> list[Any]:
+    consumer = Consumer({**site.kafka, "group.id": "unused", "enable.auto.commit": False})
+    try:
+        consumer.assign([TopicPartition(topic, index, 0) for index in site.topics()[topic].partitions])
+        return consumer.consume(count, SECONDS)
+    finally:
+        consumer.close()
+
+
+def repair(site: Site) -> None:
+    """Follows docs/guides/repairing-records.md, on orders that librdkafka has placed."""
+    orders = [(4, "paid", 3), (7, "failed", 8), (4, "failed", -4), (4, "paid", 2), (9, "failed", 1)]
+    create(site, "purchases", [{"key": f"customer-{customer}", "value": json.dumps({"zip": "01067", "status": status, "total": total})}
+                               for customer, status, total in orders], 3)
+    poison = next(record for record in records_of(site, "purchases", 5) if b"-4" in record.value())
+    consumer = Consumer({**site.kafka, "group.id": "invoicing"})
+    positions = [poison.offset() if index == poison.partition() else 0 for index in range(3)]
+    consumer.commit(offsets=[TopicPartition("purchases", index, offset) for index, offset in enumerate(positions)], asynchronous=False)
+
+    site.submit("Show", field="statsu = failed")
+    site.shows("No record has the field “statsu”")
+    site.open("/topic/records", topic="purchases", latest="on", field="status = failed", fields="total")
+    equal(sorted(site.page.locator("td.value").all_inner_texts()), ['{"total":1}', '{"total":8}'], "the orders that are still failed")
+    site.open("/topic/records", topic="purchases")
+    site.page.locator("#field").fill("key = customer-4 and status = failed")
+    site.page.get_by_role("button", name="Count").click()
+    expect(site.page.locator("#status")).to_have_text("1 of 5 records match.")
+    site.page.locator("#format").select_option("csv")
+    with site.page.expect_download() as download:
+        site.page.get_by_role("button", name="Export").click()
+    rows = list(csv.DictReader(download.value.path().read_text(encoding="utf-8-sig").splitlines()))
+    equal([(row["%key"], row["zip"], row["total"]) for row in rows], [("customer-4", "'01067", "-4")], "the export of a typed filter")
+    site.submit("Show")
+    site.fits("filtered-records")
+    site.page.locator("td.value").click()
+    site.follow("Send again")
+    site.submit("Produce", value='{"total": 4}')
+    site.shows(f"Partition {poison.partition()}")
+
+    site.open("/group", group="invoicing")
+    site.follow(str(poison.offset()), site.rows.nth(poison.partition()))
+    site.shows('"total": -4')
+    site.follow("Skip in a group")
+    site.shows("Reads this record next")
+    site.fits("skip")
+    site.follow("Skip")
+    site.submit("Reset offsets")
+    positions[poison.partition()] += 1
+    committed = consumer.committed([TopicPartition("purchases", index) for index in range(3)], SECONDS)
+    consumer.close()
+    equal([partition.offset for partition in committed], positions, "the committed offsets")
+
+
+def keys_keep_their_partitions(site: Site) -> None:
+    keys = [f"customer-{number}" for number in range(4)]
+    for topic, partitions in [("seven", 7), ("seven-copy", 7), ("five", 5), ("five-copy", 5)]:
+        create(site, topic, [] if topic.endswith("copy") else [{"key": key, "value": "x"} for key in keys], partitions)
+    for record in records_of(site, "seven", 4):
+        for destination in ("seven-copy", "five-copy"):
+            site.open("/topic/produce", topic="seven", source=f"{record.partition()}.{record.offset()}")
+            site.submit("Produce", destination=destination)
+    for topic in ("seven", "five"):
+        original, copy = ({record.key(): record.partition() for record in records_of(site, name, 4)} for name in (topic, f"{topic}-copy"))
+        equal(copy, original, f"the partitions of the copies in {topic}")
+
+
+def dead_letters(site: Site) -> None:
+    trace = "java.lang.IllegalStateException: <img id=injected>\n" + "\tat com.example.Invoicing.run(Invoicing.java:42)\n" * 80
+    headers = [("kafka_dlt-original-topic", b"parcels"), ("kafka_dlt-original-partition", struct.pack(">i", 2)),
+               ("kafka_dlt-original-offset", struct.pack(">q", 4711)), ("kafka_dlt-exception-stacktrace", trace.encode())]
+    create(site, "parcels", [], 3)
+    create(site, "parcels-dlt", [{"key": "k", "value": "v", "headers": headers}])
+    site.open("/topic/record", topic="parcels-dlt", partition=0, offset=0)
+    equal(site.page.locator(".headers dd").all_inner_texts(), ["parcels", "2", "4711", trace], "the headers")
+    site.fits("dead-letter")
+    site.follow("Send again")
+    site.submit("Produce")
+    equal([record.partition() for record in records_of(site, "parcels", 1)], [2], "the partition of the returned letter")
+
+
+FLOWS = [filters, uneven_partitions, expanded_rows, send_again, transaction_status, repair, keys_keep_their_partitions, dead_letters]

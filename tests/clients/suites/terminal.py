@@ -81,6 +81,20 @@ try:
         shown = screen("status 0.")
         true("30000 records sent" in shown and "█" not in shown, shown)
 
+    with check("a search that starts at the end says so, and names the option"):
+        begin("milena consume $AT letters --search dear")
+        screen("add --from-beginning")
+        tmux("send-keys", "C-c")
+        screen("Processed a total of 0 messages")
+
+    with check("deleting by a pattern lists the topics and asks first"):
+        equal(piped("milena topics create $AT old-1 old-2").returncode, 0)
+        for answer, result in [("n", "nothing was deleted"), ("y", "Deleted topic old-2.")]:
+            begin("milena topics delete $AT 'old-.*'")
+            true("old-1" in screen("Delete these 2 topics"), "the topics are not listed")
+            tmux("send-keys", answer, "Enter")
+            screen(result)
+
     with check("a closed pipe ends the command without an error"):
         done = piped("milena consume $AT --topic load --from-beginning | head -n 1")
         equal((done.returncode, len(done.stdout)), (0, 11), done.stderr.decode())

@@ -21,7 +21,9 @@ use milena_console::{
 };
 use milena_metadata::{Image, TopicImage};
 use milena_net::connector::Random;
+use milena_security::Principal;
 use milena_security::acl::{AclOperation, ResourceType};
+use milena_security::identity::Groups;
 use milena_wire::CollectTree as _;
 use milena_wire::model::health::ClusterHealth;
 use milena_wire::model::{BrokerId, Timestamp, TopicPartition};
@@ -125,6 +127,16 @@ impl Host for BrokerHost {
                 }
             })
             .collect()
+    }
+
+    fn groups_of(&self, user: &Principal) -> Groups {
+        self.in_process
+            .image
+            .load()
+            .security
+            .members
+            .groups_of(user)
+            .clone()
     }
 
     fn topics(&self) -> Vec<TopicSummary> {
