@@ -41,7 +41,7 @@ CORE = ["librdkafka", "java", "durability", "failover", "transactions"]
 # Suites that need a cluster, and suites that talk to a single broker regardless of leadership.
 FOR_CLUSTERS = ["health", "dashboard", "lag-cluster", "failover", "rolling", "membership", "controllers", "share-cluster", "random-requests-cluster"]
 FOR_ONE_BROKER = ["lag", "problems", "unattended", "operations", "ephemeral", "dual-stack", "recovery", "runbooks", "ask", "waits", "importing", "mirrors", "sasl", "tls", "logins", "commands", "console", "tiering",
-                  "tier-stores", "cloud-identities", "tier-recovery", "hold", "healing", "slowness", "access", "console-access", "registry", "random-requests",
+                  "tier-stores", "cloud-identities", "tier-recovery", "hold", "healing", "slowness", "access", "console-access", "registry", "guides", "random-requests",
                   "rollback"]
 # Checks that assume a single broker, by suite. They are skipped on a cluster.
 CHECKS_FOR_ONE_BROKER = {
@@ -278,6 +278,10 @@ def mirrors() -> tuple[list[str], dict[str, str]]:
     return [python(), str(SUITES_DIR / "mirrors")], {}
 
 
+def guides() -> tuple[list[str], dict[str, str]]:
+    return [python_with_serializers(), str(SUITES_DIR / "guides.py")], {}
+
+
 def registry() -> tuple[list[str], dict[str, str]]:
     for program in ("java", "mvn", "openssl"):
         needs(program)
@@ -468,6 +472,7 @@ SUITES = {
     "durability": with_jars("durability"),
     "logins": logins,
     "registry": registry,
+    "guides": guides,
     "console": console,
     "console-access": console_access,
     "tiering": tiering,

@@ -224,7 +224,7 @@ def manual() -> None:
             ready = json.loads(process.stdout.readline())
             program = MANUAL.partition("```python\n")[2].partition("```")[0].replace("http://localhost:8081", ready["registry_url"])
             equal(harness.run(sys.executable, "-c", program.replace("localhost:9092", ready["bootstrap_servers"])).stdout, "{'to': 'Milena'}\n")
-            equal([harness.read_url(f"{node['registry_url']}/subjects") for node in ready["nodes"]], ['["letters-value"]'] * 3)
+            equal([harness.read_url(f"{node['registry_url']}/subjects") for node in ready["nodes"]], ['["postcards-value"]'] * 3)
         finally:
             process.kill()
 
