@@ -251,11 +251,13 @@ def test_one_topic_fails_while_the_others_in_its_requests_succeed(kafka: milena.
     assert producer.flush(SECONDS_MAX) == 0
     assert [error.code() for error in errors] == [KafkaError.INVALID_RECORD]
 
+    kafka.create_topic("notes")
     kafka.fail_next("Fetch", "TOPIC_AUTHORIZATION_FAILED", topic="bills", count=1_000_000)
+    kafka.fail_next("Fetch", "TOPIC_AUTHORIZATION_FAILED", topic="notes", count=1_000_000)
     consumer = Consumer({"bootstrap.servers": kafka.bootstrap_servers, "group.id": "both", "auto.offset.reset": "earliest"})
-    consumer.subscribe(["letters", "bills"])
+    consumer.subscribe(["letters", "bills", "notes"])
     seen = set()
-    while seen != {("letters", False), ("bills", True)}:
+    while seen != {("letters", False), ("bills", True), ("notes", True)}:
         message = consumer.poll(SECONDS_MAX)
         seen.add((message.topic(), bool(message.error())))
         assert ("letters", True) not in seen

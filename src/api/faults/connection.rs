@@ -62,10 +62,10 @@ impl ConnectionFaults {
             let node = node.clone();
             Box::pin(async move {
                 node.reachable(None).await;
-                handle_or_fail(&node, &image, frame, handle).await
+                handle_or_fail(&node, &image, frame, Vec::new(), handle).await
             })
         } else {
-            handle_or_fail(&node, &image, frame, handle)
+            handle_or_fail(&node, &image, frame, Vec::new(), handle)
         };
         Box::pin(async move {
             let reply = reply.await;
@@ -76,10 +76,12 @@ impl ConnectionFaults {
     }
 }
 
+/// `failed_topics` have already failed in this request, which may have further failures.
 fn handle_or_fail(
     node: &NodeFaults,
     image: &Image,
     frame: Bytes,
+    mut failed_topics: Vec<String>,
     handle: impl FnOnce(Bytes) -> LocalBoxFuture<'static, Reply>,
 ) -> LocalBoxFuture<'static, Reply> {
     let will_fail = |key| {
@@ -99,6 +101,9 @@ fn handle_or_fail(
     }
     let mut divided = None;
     let names = |name: &str| {
+        if failed_topics.iter().any(|failed| failed == name) {
+            return false;
+        }
         let id = image.topic(name).map(|topic| topic.id);
         let topic = Topic {
             name: name.to_owned(),
@@ -119,7 +124,17 @@ fn handle_or_fail(
     };
     let others = divided.and_then(|(topic, parts)| Some((topic, parts.others?)));
     let (topic, others) = others.unzip();
-    let served = failure.is_applied.then_some(frame).or(others).map(handle);
+    let served = failure
+        .is_applied
+        .then_some(frame)
+        .or(others)
+        .map(|rest| match &topic {
+            Some(topic) => {
+                failed_topics.push(topic.name.clone());
+                handle_or_fail(node, image, rest, failed_topics, handle)
+            }
+            None => handle(rest),
+        });
     Box::pin(async move {
         let Some(served) = served else {
             return failed;
