@@ -298,7 +298,7 @@ fn consume(arguments: &ConsumeArguments) -> ExitCode {
             next_corrupt: Cell::new(None),
         };
         let mut result = reader.print(session).await;
-        search.finish(session, formatter.notes());
+        search.explain(session, formatter.notes());
         if !arguments.search.count {
             let mut output = std::io::stdout().lock();
             let flushed = is_still_open(formatter.flush(&mut output).and_then(|()| output.flush()));

@@ -2,17 +2,18 @@
 //! transaction status, and the latest record of each key.
 
 use std::cell::Cell;
+use std::time::Duration;
 
 use tokio::time::Instant;
 
 use crate::context::Context;
 use crate::displayed::Displayed;
 use crate::error::{PageError, Result};
-use crate::range_reader::{RangeReader, Ranges, Status};
+use crate::range_reader::{RangeReader, Ranges, Status, log_ranges};
 use milena_client::IsolationLevel;
 use milena_toolkit::export::Fields;
 use milena_toolkit::filter::{self, FilterText};
-use milena_toolkit::latest::{KeyIndex, LatestRecords};
+use milena_toolkit::latest::{KeyIndex, LatestRecords, OPEN_TRANSACTION};
 use milena_toolkit::record_view::RecordView;
 use milena_wire::record::ConsumerRecord;
 
@@ -20,11 +21,16 @@ const SEARCH_BYTES_MAX: usize = 256;
 const CONDITIONS_BYTES_MAX: usize = 2_000;
 /// The number of keys that one request remembers, which take about 10 MiB.
 const KEYS_MAX: usize = 100_000;
+/// How long a filter may keep the console's other requests waiting.
+const TURN_TIME: Duration = Duration::from_millis(10);
 
 pub(crate) struct Filter {
     content: filter::Filter,
     is_committed_only: bool,
     latest: Option<LatestRecords>,
+    /// Whether an open transaction has hidden records from the search for the latest ones.
+    is_held_back: bool,
+    turn_start: Cell<Instant>,
     /// The number of records that it has searched although their decoding failed.
     pub(crate) undecoded: Cell<usize>,
 }
@@ -73,6 +79,8 @@ impl Filter {
             content: filter::Filter::new(text, cx.now()).map_err(PageError::from_input)?,
             is_committed_only: isolation(cx) == IsolationLevel::ReadCommitted,
             latest: None,
+            is_held_back: false,
+            turn_start: Cell::new(Instant::now()),
             undecoded: Cell::new(0),
         })
     }
@@ -87,6 +95,14 @@ impl Filter {
         if !cx.params.has("latest") {
             return Ok(());
         }
+        let partitions = Vec::from_iter(ranges.keys().copied());
+        let ends =
+            async |isolation| log_ranges(cx, cx.params.get("topic"), &partitions, isolation).await;
+        let all = ends(IsolationLevel::ReadUncommitted).await?;
+        let stable = ends(IsolationLevel::ReadCommitted).await?;
+        self.is_held_back = stable
+            .iter()
+            .any(|(index, stable)| all.get(index).is_some_and(|all| stable.end < all.end));
         let mut index = KeyIndex::new(KEYS_MAX);
         let mut reader = RangeReader::new(cx, cx.params.get("topic"))?;
         reader.start(cx, ranges.clone()).await?;
@@ -121,6 +137,10 @@ impl Filter {
         if !self.content.reads_content() {
             return Ok(self.content.matches(&RecordView::new(record, [None, None])));
         }
+        if self.turn_start.get().elapsed() > TURN_TIME {
+            tokio::task::yield_now().await;
+            self.turn_start.set(Instant::now());
+        }
         let displayed = Displayed::of(cx, record).await;
         cx.schemas.check_available()?;
         let Displayed { key, value } = &displayed;
@@ -133,6 +153,7 @@ impl Filter {
     pub(crate) fn notes(&self) -> Vec<String> {
         let mut notes = self.content.notes();
         notes.extend(self.latest.as_ref().and_then(LatestRecords::note));
+        notes.extend(self.is_held_back.then(|| OPEN_TRANSACTION.to_owned()));
         notes
     }
 }

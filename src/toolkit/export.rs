@@ -1,12 +1,12 @@
 //! Writes records with their decoded contents, or only chosen fields of them, as JSON Lines, as CSV
 //! or as text. `milena consume` and the console's export share it.
 
-use std::fmt::Write as _;
+use std::cell::RefCell;
 
 use crate::csv::cell;
 use crate::csv::columns::AllColumns;
-use crate::field::{Field, InvalidField, Observations};
-use crate::json_path::split_unquoted;
+use crate::field::{Field, Observations};
+use crate::json_path::{InvalidPath, split_unquoted};
 use crate::json_text;
 use crate::record_view::RecordView;
 
@@ -18,13 +18,21 @@ const WHOLE_RECORD: &str = "%topic,%partition,%offset,%timestamp,%key,%value,%he
 #[derive(Debug, thiserror::Error)]
 pub enum InvalidFields {
     #[error(transparent)]
-    Field(#[from] InvalidField),
+    Field(#[from] InvalidPath),
     #[error("Choose at most {FIELDS_MAX} fields.")]
     TooMany,
 }
 
+/// The chosen fields would take many times the memory of their record.
+#[derive(Debug, thiserror::Error)]
+#[error("The chosen fields repeat a large part of the record too often. Choose each field once.")]
+pub struct RepeatedFields;
+
 /// A list of chosen fields.
-pub struct Fields(Vec<Field>);
+pub struct Fields {
+    list: Vec<Field>,
+    observations: RefCell<Observations>,
+}
 
 impl Fields {
     /// Parses a comma-separated list. Returns `None` if it is empty.
@@ -40,27 +48,61 @@ impl Fields {
                 return Err(InvalidFields::TooMany);
             }
         }
-        Ok((!fields.is_empty()).then_some(Fields(fields)))
+        Ok((!fields.is_empty()).then(|| Fields {
+            list: fields,
+            observations: RefCell::default(),
+        }))
     }
 
     /// Returns an object with the fields that the record has, under their names.
-    pub fn object(&self, view: &RecordView<'_>) -> String {
+    pub fn object(&self, view: &RecordView<'_>) -> Result<String, RepeatedFields> {
         self.object_with(view, |name| name)
     }
 
-    fn object_with(&self, view: &RecordView<'_>, rename: fn(&str) -> &str) -> String {
-        let member = |field: &Field| {
-            let json = field.json(view)?;
-            Some(format!("{}:{json}", json_text::quote(rename(&field.name))))
+    fn object_with(
+        &self,
+        view: &RecordView<'_>,
+        rename: fn(&str) -> &str,
+    ) -> Result<String, RepeatedFields> {
+        let member = |(field, json): (&Field, Option<String>)| {
+            Some(format!(
+                "{}:{}",
+                json_text::quote(rename(&field.name)),
+                json?
+            ))
         };
-        let members: Vec<String> = self.0.iter().filter_map(member).collect();
-        format!("{{{}}}", members.join(","))
+        let members = self.list.iter().zip(self.read(view)?).filter_map(member);
+        Ok(format!("{{{}}}", Vec::from_iter(members).join(",")))
     }
 
     /// Converts the JSON of each field. A missing field gives empty text.
-    fn texts(&self, view: &RecordView<'_>, convert: fn(&str) -> String) -> Vec<String> {
-        let text = |field: &Field| field.json(view).as_deref().map(convert).unwrap_or_default();
-        self.0.iter().map(text).collect()
+    fn texts(
+        &self,
+        view: &RecordView<'_>,
+        convert: fn(&str) -> String,
+    ) -> Result<Vec<String>, RepeatedFields> {
+        let text = |json: Option<String>| json.as_deref().map(convert).unwrap_or_default();
+        Ok(self.read(view)?.into_iter().map(text).collect())
+    }
+
+    /// Returns the JSON of each field that the record has.
+    fn read(&self, view: &RecordView<'_>) -> Result<Vec<Option<String>>, RepeatedFields> {
+        self.observations.borrow_mut().add(view);
+        // JSON takes up to six bytes for a character.
+        let mut room = 8 * view.size() + (1 << 20);
+        let read = |field: &Field| {
+            let json = field.json(view);
+            room = room
+                .checked_sub(json.as_ref().map_or(0, String::len))
+                .ok_or(RepeatedFields)?;
+            Ok(json)
+        };
+        self.list.iter().map(read).collect()
+    }
+
+    /// Returns sentences about the fields that no record has had.
+    pub fn notes(&self) -> Vec<String> {
+        self.observations.borrow().notes(self.list.iter())
     }
 }
 
@@ -81,7 +123,6 @@ pub struct Exporter {
     /// The columns of CSV without chosen fields.
     all_columns: Option<AllColumns>,
     has_header: bool,
-    observations: Observations,
 }
 
 impl Exporter {
@@ -99,7 +140,6 @@ impl Exporter {
             all_columns: (format == Format::Csv && fields.is_none()).then(AllColumns::default),
             fields: fields.unwrap_or_else(whole),
             has_header: false,
-            observations: Observations::default(),
         }
     }
 
@@ -109,21 +149,22 @@ impl Exporter {
 
     /// Appends the line of a record to `out`. The first lines of CSV may wait for
     /// [`Exporter::flush`], because their records decide on the columns.
-    pub fn write(&mut self, view: &RecordView<'_>, out: &mut String) {
+    pub fn write(&mut self, view: &RecordView<'_>, out: &mut String) -> Result<(), RepeatedFields> {
         if let Some(columns) = &mut self.all_columns {
-            return columns.write(view, out);
+            columns.write(view, out);
+            return Ok(());
         }
-        self.observations.add(view);
         let line = match self.format {
-            Format::Json if self.are_fields_chosen => self.fields.object(view),
-            Format::Json => self.fields.object_with(view, |name| &name[1..]),
-            Format::Text => self.fields.texts(view, tab_separated).join("\t"),
+            Format::Json if self.are_fields_chosen => self.fields.object(view)? + "\n",
+            Format::Json => self.fields.object_with(view, |name| &name[1..])? + "\n",
+            Format::Text => self.fields.texts(view, tab_separated)?.join("\t") + "\n",
             Format::Csv => {
                 self.flush(out);
-                return out.push_str(&cell::line(&self.fields.texts(view, cell::from_json)));
+                cell::line(&self.fields.texts(view, cell::from_json)?)
             }
         };
-        let _ = writeln!(out, "{line}");
+        out.push_str(&line);
+        Ok(())
     }
 
     /// Appends the header of CSV, unless that is done, and the lines that have waited.
@@ -131,15 +172,22 @@ impl Exporter {
         if let Some(columns) = &mut self.all_columns {
             columns.flush(out);
         } else if self.format == Format::Csv && !std::mem::replace(&mut self.has_header, true) {
-            let names = self.fields.0.iter().map(|field| cell::guard(&field.name));
+            let names = self
+                .fields
+                .list
+                .iter()
+                .map(|field| cell::guard(&field.name));
             out.push_str(&cell::line(&names.collect::<Vec<_>>()));
         }
     }
 
     /// Returns sentences about the chosen fields that no exported record has.
     pub fn notes(&self) -> Vec<String> {
-        self.observations
-            .notes(self.fields.0.iter().filter(|_| self.are_fields_chosen))
+        if self.are_fields_chosen {
+            self.fields.notes()
+        } else {
+            Vec::new()
+        }
     }
 }
 
@@ -159,7 +207,9 @@ mod tests {
         let mut exporter = Exporter::new(format, Fields::parse(fields).unwrap());
         let mut out = String::new();
         let record = record(Some("k"), Some(value));
-        exporter.write(&RecordView::new(&record, [None, None]), &mut out);
+        exporter
+            .write(&RecordView::new(&record, [None, None]), &mut out)
+            .unwrap();
         exporter.flush(&mut out);
         (out, exporter.notes())
     }
@@ -186,6 +236,17 @@ mod tests {
                 "{notes:?}"
             );
         }
+    }
+
+    #[test]
+    fn a_large_field_cannot_be_repeated_without_limit() {
+        let record = record(None, Some(&"x".repeat(100_000)));
+        let fields = Fields::parse(&["value"; 100].join(",")).unwrap().unwrap();
+        assert!(
+            fields
+                .object(&RecordView::new(&record, [None, None]))
+                .is_err()
+        );
     }
 
     #[test]

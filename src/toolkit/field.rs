@@ -1,8 +1,8 @@
 //! The fields that filters test and exports print: paths into the value, and the record's own key,
 //! headers, partition, offset and time.
 //!
-//! A name such as `key` means the value's member of that name if the value has one, and otherwise
-//! the record's own field. `%key` always means the record's, and `.key` always the value's.
+//! A name such as `key` means the record's own field, until a value has a member of that name. From
+//! then on it means that member. `%key` always means the record's, and `.key` always the value's.
 
 use std::cell::Cell;
 
@@ -14,18 +14,6 @@ use crate::{dead_letter, json_text, time};
 use milena_client::record_json::{self, members};
 use milena_wire::model::{Timestamp, shown};
 use milena_wire::record::schema_id::Part;
-
-/// Why a name is not that of a field.
-#[derive(Debug, thiserror::Error)]
-pub enum InvalidField {
-    #[error(transparent)]
-    Path(#[from] InvalidPath),
-    #[error(
-        "“{}” is not a field of records. They have %key, %value, %headers, %headers.NAME, %topic, %partition, %offset, %time and %timestamp.",
-        shown(.0)
-    )]
-    Unknown(String),
-}
 
 /// The content of a field.
 #[derive(Clone, Copy)]
@@ -136,6 +124,8 @@ pub(crate) struct Field {
     has_occurred: Cell<bool>,
     /// Whether a member of a value has taken the place of the record's own field.
     was_shadowed: Cell<bool>,
+    /// Whether the record's own field was read before that.
+    was_own: Cell<bool>,
 }
 
 impl Field {
@@ -146,16 +136,16 @@ impl Field {
             own,
             has_occurred: Cell::new(false),
             was_shadowed: Cell::new(false),
+            was_own: Cell::new(false),
         }
     }
 
-    pub(crate) fn parse(name: &str) -> Result<Field, InvalidField> {
-        let Some(own) = name.strip_prefix('%') else {
-            let path = JsonPath::parse(name)?;
-            return Ok(Field::new(name.to_owned(), Some(path), Own::parse(name)));
-        };
-        let own = Own::parse(own).ok_or_else(|| InvalidField::Unknown(name.to_owned()))?;
-        Ok(Field::new(name.to_owned(), None, Some(own)))
+    pub(crate) fn parse(name: &str) -> Result<Field, InvalidPath> {
+        if let Some(own) = name.strip_prefix('%').and_then(Own::parse) {
+            return Ok(Field::new(name.to_owned(), None, Some(own)));
+        }
+        let path = JsonPath::parse(name)?;
+        Ok(Field::new(name.to_owned(), Some(path), Own::parse(name)))
     }
 
     pub(crate) fn header(name: String) -> Field {
@@ -192,13 +182,14 @@ impl Field {
             .in_value
             .as_ref()
             .and_then(|path| Some((path, view.document(Part::Value)?)));
-        match (in_value, &self.own) {
-            (Some((path, json)), own) if own.is_none() || path.starts_in(json) => {
-                self.was_shadowed.set(own.is_some());
-                path.any(json, &mut |json| visit(Datum::Json(json)))
+        if let Some(own) = self.own.as_ref().filter(|_| !self.was_shadowed.get()) {
+            if !in_value.is_some_and(|(path, json)| path.starts_in(json)) {
+                self.was_own.set(true);
+                return own.any(view, &mut visit);
             }
-            (_, own) => own.as_ref().is_some_and(|own| own.any(view, &mut visit)),
+            self.was_shadowed.set(true);
         }
+        in_value.is_some_and(|(path, json)| path.any(json, &mut |json| visit(Datum::Json(json))))
     }
 
     /// Looks for the field in a record whose test has not read it.
@@ -250,6 +241,9 @@ impl Observations {
         for field in fields.filter(|_| self.has_records) {
             let name = shown(&field.name);
             let note = match &self.example {
+                _ if field.was_shadowed.get() && field.was_own.get() => format!(
+                    "“{name}” meant the record's own field, until a value had such a field. Write %{name} for the record's own, or .{name} for the value's."
+                ),
                 _ if field.was_shadowed.get() => format!(
                     "“{name}” was read from the value, which has such a field. Write %{name} for the record's own, or .{name} for the value's."
                 ),

@@ -12,8 +12,8 @@ use std::cell::{Cell, RefCell};
 
 use self::condition::Condition;
 use self::expression::{CONDITIONS_MAX, DEPTH_MAX, Expression};
-use crate::field::{Field, InvalidField, Observations};
-use crate::json_path::unquote;
+use crate::field::{Field, Observations};
+use crate::json_path::{InvalidPath, unquote};
 use crate::record_view::RecordView;
 use crate::text_search::TextSearch;
 use crate::time::InvalidTime;
@@ -37,7 +37,7 @@ pub enum InvalidFilter {
     #[error("A filter can have {CONDITIONS_MAX} conditions, nested {DEPTH_MAX} deep.")]
     TooComplex,
     #[error(transparent)]
-    Field(#[from] InvalidField),
+    Field(#[from] InvalidPath),
     #[error(transparent)]
     Time(#[from] InvalidTime),
 }
@@ -116,14 +116,19 @@ impl Filter {
         if !self.conditions.is_empty() {
             self.observations.borrow_mut().add(view);
         }
+        const { assert!(CONDITIONS_MAX < u128::BITS as usize) };
+        let tested = Cell::new(0_u128);
         let test = |index: usize| {
+            tested.update(|bits| bits | 1 << index);
             let (field, condition) = &self.conditions[index];
             field.any(view, &mut |datum| condition.holds(datum))
         };
         let mut expressions = self.expressions.iter();
         let matches = expressions.all(|expression| expression.holds(&test)) && self.has_text(view);
-        for (field, _) in &self.conditions {
-            field.observe(view);
+        for (index, (field, _)) in self.conditions.iter().enumerate() {
+            if tested.get() & 1 << index == 0 {
+                field.observe(view);
+            }
         }
         self.has_matches.update(|earlier| earlier || matches);
         matches

@@ -3,7 +3,7 @@
 //! The document stays text, so its numbers keep their digits. Invariant: the time and the recursion
 //! depend on the number of steps, and not on how deeply the document is nested.
 
-use milena_client::record_json::{members, parts};
+use milena_client::record_json::parts;
 use milena_wire::model::shown;
 
 const STEPS_MAX: usize = 16;
@@ -114,6 +114,14 @@ impl Step {
     }
 }
 
+/// Whether a JSON string has this content. Most names have no escapes, and need no copy.
+fn is_name(string: &[u8], wanted: &str) -> bool {
+    if string.contains(&b'\\') {
+        return serde_json::from_slice(string).is_ok_and(|name: String| name == wanted);
+    }
+    string[1..string.len() - 1] == *wanted.as_bytes()
+}
+
 fn any(steps: &[Step], json: &[u8], accepts: &mut dyn FnMut(&[u8]) -> bool) -> bool {
     let Some((step, rest)) = steps.split_first() else {
         return accepts(json);
@@ -121,7 +129,9 @@ fn any(steps: &[Step], json: &[u8], accepts: &mut dyn FnMut(&[u8]) -> bool) -> b
     let mut descend = |value: &[u8]| any(rest, value, accepts);
     match (step, json.first()) {
         (Step::Member(wanted), Some(b'{')) => {
-            members(json).any(|(name, value)| name == *wanted && descend(value))
+            let mut parts = parts(json);
+            std::iter::from_fn(|| Some((parts.next()?, parts.next()?)))
+                .any(|(name, value)| is_name(name, wanted) && descend(value))
         }
         (Step::Member(_), Some(b'[')) => {
             parts(json).any(|element| element.starts_with(b"{") && any(steps, element, accepts))

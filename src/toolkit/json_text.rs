@@ -6,6 +6,8 @@ use milena_client::record_json::members;
 
 /// Objects below this depth are not divided into their members.
 pub(crate) const DEPTH_MAX: usize = 16;
+/// Each leaf repeats the names above it, so the paths can be far larger than their object.
+const PATH_BYTES_MAX: usize = 2 << 20;
 
 /// The names that lead to a member of nested objects, and the text of its value.
 pub(crate) type Leaf = (Vec<String>, String);
@@ -35,22 +37,32 @@ pub fn compact(json: &[u8]) -> String {
     text
 }
 
-/// Returns the members of an object, with those of its nested objects in their place.
-pub(crate) fn flatten(object: &[u8]) -> Vec<Leaf> {
-    fn collect(object: &[u8], path: &[String], leaves: &mut Vec<Leaf>) {
+/// Returns the members of an object, with those of its nested objects in their place. Returns `None`
+/// if their paths would take too much memory.
+pub(crate) fn flatten(object: &[u8]) -> Option<Vec<Leaf>> {
+    fn collect(
+        object: &[u8],
+        path: &[String],
+        leaves: &mut Vec<Leaf>,
+        room: &mut usize,
+    ) -> Option<()> {
         for (name, value) in members(object) {
             let path = [path, &[name]].concat();
+            *room =
+                room.checked_sub(path.iter().map(|name| size_of_val(name) + name.len()).sum())?;
             let has_members = value.starts_with(b"{") && members(value).next().is_some();
             if has_members && path.len() < DEPTH_MAX {
-                collect(value, &path, leaves);
+                collect(value, &path, leaves, room)?;
             } else {
                 leaves.push((path, compact(value)));
             }
         }
+        Some(())
     }
     let mut leaves = Vec::new();
-    collect(object, &[], &mut leaves);
-    leaves
+    let mut room = PATH_BYTES_MAX;
+    collect(object, &[], &mut leaves, &mut room)?;
+    Some(leaves)
 }
 
 /// Reverses [`flatten`]. No path may be empty, or the beginning of another.
@@ -79,7 +91,7 @@ mod tests {
     #[test]
     fn nesting_reverses_flattening() {
         let json = br#"{ "z": 1.50, "a": {"b": " \" \\", "c": {}}, "d": [ {"e": 1} ] }"#;
-        let leaves = flatten(json);
+        let leaves = flatten(json).unwrap();
         assert_eq!(leaves[1].0, ["a", "b"]);
         let nested = nest(leaves.iter().map(|(path, json)| (&path[..], &json[..])));
         assert_eq!(
@@ -87,5 +99,11 @@ mod tests {
             r#"{"z":1.50,"a":{"b":" \" \\","c":{}},"d":[{"e":1}]}"#
         );
         assert_eq!(nested, compact(json));
+        let wide = format!(
+            r#"{{"{}":{{{}}}}}"#,
+            "n".repeat(9_000),
+            [r#""a":1"#; 900].join(",")
+        );
+        assert_eq!(flatten(wide.as_bytes()), None);
     }
 }

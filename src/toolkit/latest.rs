@@ -10,6 +10,9 @@ use std::sync::Arc;
 use milena_wire::model::{Offset, Timestamp};
 use milena_wire::record::ConsumerRecord;
 
+/// The note for a search of committed records that has ended before the end of a partition.
+pub const OPEN_TRANSACTION: &str = "A transaction is open, so the records from its start on are left out. A key may have a newer record there.";
+
 /// The records have more keys than a search may remember.
 #[derive(Debug, thiserror::Error)]
 #[error("The records have more than {0} different keys. Select a partition or a shorter time.")]

@@ -3,6 +3,7 @@
 use std::cell::OnceCell;
 
 use crate::json_text;
+use milena_client::record_json::members;
 use milena_wire::record::ConsumerRecord;
 use milena_wire::record::schema_id::{Part, SchemaId};
 
@@ -44,11 +45,24 @@ impl<'a> RecordView<'a> {
     /// Returns a whole part as JSON, if it was decoded or is an object or an array. Stored text
     /// such as `null` or `1.0` remains text.
     pub(crate) fn json(&self, part: Part) -> Option<&'a [u8]> {
-        let bytes = self.bytes(part)?.trim_ascii_start();
-        let is_structured = matches!(bytes.first(), Some(b'{' | b'['));
-        let is_json = self.decoded[part as usize].is_some()
-            || (is_structured && str::from_utf8(bytes).is_ok());
-        is_json.then(|| self.document(part))?
+        if self.decoded[part as usize].is_some() {
+            return self.document(part);
+        }
+        let bytes = self.bytes(part)?;
+        let is_structured = matches!(bytes.trim_ascii_start().first(), Some(b'{' | b'['));
+        let json =
+            (is_structured && str::from_utf8(bytes).is_ok()).then(|| self.document(part))??;
+        // A key with other spaces is another key, and an import decodes an object of Base64.
+        let is_changed_by_import = (part == Part::Key
+            && json_text::compact(json).as_bytes() != bytes)
+            || members(json).map(|(name, _)| name).eq(["base64"]);
+        (!is_changed_by_import).then_some(json)
+    }
+
+    /// Returns the size of the key, the value and the headers, both as stored and as decoded.
+    pub(crate) fn size(&self) -> usize {
+        let decoded = self.decoded.iter().flatten().map(|json| json.len());
+        self.record.memory_bytes() + decoded.sum::<usize>()
     }
 }
 

@@ -197,7 +197,7 @@ impl Formatter {
     fn export(
         &self,
         to: &mut impl Write,
-        step: impl FnOnce(&mut Exporter, &mut String),
+        step: impl FnOnce(&mut Exporter, &mut String) -> Result<(), export::RepeatedFields>,
     ) -> io::Result<()> {
         let Some(exporter) = &self.exporter else {
             return Ok(());
@@ -208,7 +208,7 @@ impl Formatter {
         } else {
             ""
         });
-        step(&mut exporter, &mut text);
+        step(&mut exporter, &mut text).map_err(io::Error::other)?;
         match exporter.format() {
             _ if !self.is_terminal => to.write_all(text.as_bytes()),
             export::Format::Json => write!(to, "{}", escape_json_controls(&text)),
@@ -218,7 +218,10 @@ impl Formatter {
 
     /// Writes what an export has held back.
     pub(super) fn flush(&self, to: &mut impl Write) -> io::Result<()> {
-        self.export(to, Exporter::flush)
+        self.export(to, |exporter, text| {
+            exporter.flush(text);
+            Ok(())
+        })
     }
 
     pub(super) fn notes(&self) -> Vec<String> {

@@ -11,13 +11,15 @@ use super::{ConsumeArguments, Formatter, is_still_open};
 use crate::session::{Done, Failure, Session};
 use crate::signals::StopSignals;
 use crate::warn;
-use milena_client::{ClientError, Consumer, TopicDescription};
-use milena_toolkit::latest::KeyIndex;
+use milena_client::{ClientError, Consumer, IsolationLevel, OffsetSpec, TopicDescription};
+use milena_toolkit::latest::{KeyIndex, OPEN_TRANSACTION};
+use milena_wire::CollectTree as _;
 use milena_wire::model::{ErrorCode, Offset, TopicPartition};
 use milena_wire::record::ConsumerRecord;
 
-/// The poll timeout without `--timeout-ms`. The command polls again when it expires.
-const POLL: Duration = Duration::from_secs(60);
+/// The poll timeout without `--timeout-ms`. When it expires, the command prints its notes and polls
+/// again.
+const POLL: Duration = Duration::from_secs(2);
 
 /// Polls a consumer and prints its records.
 pub(super) struct Reader<'a> {
@@ -51,7 +53,7 @@ impl Reader<'_> {
         tokio::select! {
             biased;
             (_, status) = signals.next() => Err(Failure::stopped(status)),
-            result = self.print_all() => result,
+            result = self.print_all(session) => result,
             interruption = watchdog.run() => match interruption? {
                 Interruption::OutputClosed => Ok(false),
                 Interruption::NothingAssigned => {
@@ -63,7 +65,7 @@ impl Reader<'_> {
     }
 
     /// Invariant: between a poll and the printing of its records, only [`Reader::write`] waits.
-    async fn print_all(&self) -> Result<bool, Failure> {
+    async fn print_all(&self, session: &Session) -> Result<bool, Failure> {
         let Reader {
             arguments,
             consumer,
@@ -88,7 +90,7 @@ impl Reader<'_> {
             let until = arguments.until.flatten();
             let offsets = bounds::offsets_at(consumer, &partitions, until).await?;
             if arguments.search.is_selective() {
-                self.prepare_search(&offsets).await?;
+                self.prepare_search(session, &offsets).await?;
             }
             ends = Some(Ends(offsets));
             wait = wait.min(END_CHECK_INTERVAL);
@@ -104,6 +106,9 @@ impl Reader<'_> {
             } else {
                 Duration::ZERO
             };
+            if records.is_empty() && ends.is_none() {
+                self.search.explain(session, self.formatter.notes());
+            }
             let is_timed_out = records.is_empty() && timeout.is_some_and(|timeout| idle >= timeout);
             let may_be_at_end = ends
                 .as_ref()
@@ -129,7 +134,7 @@ impl Reader<'_> {
     }
 
     /// Sizes the progress bar, and makes the first pass of `--latest`.
-    async fn prepare_search(&self, ends: &Offsets) -> Done {
+    async fn prepare_search(&self, session: &Session, ends: &Offsets) -> Done {
         let mut starts = Offsets::new();
         for partition in ends.keys() {
             starts.insert(partition.clone(), self.consumer.position(partition).await?);
@@ -143,6 +148,9 @@ impl Reader<'_> {
             .expect(passes * lengths.sum::<i64>().unsigned_abs());
         if !self.arguments.search.latest {
             return Ok(());
+        }
+        if self.is_held_back(session, ends).await? {
+            session.note(&format!("note: {OPEN_TRANSACTION}"));
         }
         let mut index = KeyIndex::new(KEYS_MAX);
         let mut add = |records: Vec<ConsumerRecord>| {
@@ -158,6 +166,27 @@ impl Reader<'_> {
             self.consumer.resume(&[partition]).await?;
         }
         Ok(())
+    }
+
+    /// Whether an open transaction ends the search of a partition early.
+    async fn is_held_back(&self, session: &Session, ends: &Offsets) -> Result<bool, ClientError> {
+        let latest = ends
+            .keys()
+            .map(|partition| (partition.clone(), OffsetSpec::Latest));
+        let all = session
+            .admin
+            .list_offsets(latest.collect_tree(), IsolationLevel::ReadUncommitted)
+            .await?;
+        let visible = self
+            .consumer
+            .end_offsets(&Vec::from_iter(ends.keys().cloned()))
+            .await?;
+        Ok(visible.iter().any(|(partition, visible)| {
+            let end = all
+                .get(partition)
+                .and_then(|listed| listed.as_ref().ok()?.offset);
+            end > Some(*visible) && ends.get(partition) == Some(visible)
+        }))
     }
 
     async fn poll_briefly(&self) -> Result<Vec<ConsumerRecord>, ClientError> {

@@ -66,6 +66,7 @@ impl SearchArguments {
             filter: Filter::new(text, now()).map_err(|error| format!("--where: {error}"))?,
             latest: OnceCell::new(),
             latest_met: Cell::new(0),
+            notes: RefCell::default(),
             progress: RefCell::new(None),
             read: Cell::new(0),
             hides_progress: std::io::stdout().is_terminal(),
@@ -79,6 +80,8 @@ pub(super) struct Search {
     /// The result of the first pass of `--latest`.
     pub(super) latest: OnceCell<LatestRecords>,
     latest_met: Cell<usize>,
+    /// The notes that have been printed.
+    notes: RefCell<Vec<String>>,
     progress: RefCell<Option<Progress>>,
     /// The number of records that were read, in all passes.
     read: Cell<u64>,
@@ -138,12 +141,15 @@ impl Search {
         }
     }
 
-    /// Ends the progress bar, and explains a surprising result.
-    pub(super) fn finish(&self, session: &Session, more: Vec<String>) {
+    /// Ends the progress bar, and explains a surprising result, with each note only once.
+    pub(super) fn explain(&self, session: &Session, more: Vec<String>) {
         self.progress.take();
         let latest = self.latest.get().and_then(LatestRecords::note);
         for note in self.filter.notes().into_iter().chain(latest).chain(more) {
-            session.note(&format!("note: {note}"));
+            if !self.notes.borrow().contains(&note) {
+                session.note(&format!("note: {note}"));
+                self.notes.borrow_mut().push(note);
+            }
         }
     }
 }

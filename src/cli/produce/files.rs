@@ -92,6 +92,15 @@ impl FileArguments {
             (None, "json" | "jsonl" | "ndjson") => InputFormat::Documents,
             (None, _) => InputFormat::Lines,
         };
+        let is_csv = |path: PathBuf| path.extension().is_some_and(|extension| extension == "csv");
+        if given.is_none()
+            && self.path().is_none()
+            && std::fs::read_link("/proc/self/fd/0").is_ok_and(is_csv)
+        {
+            crate::warn(
+                "each line is sent as a record, also the header; for one record per row, pass --input csv",
+            );
+        }
         let has_csv_options =
             !self.column.is_empty() || self.delimiter.is_some() || self.decimal_comma;
         if has_csv_options && format != InputFormat::Csv {

@@ -1,6 +1,6 @@
 //! Checks the records of JSON and CSV input, as far as possible before the first one is sent.
 
-use std::cell::{Cell, OnceCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::VecDeque;
 use std::fs::File;
 use std::io::{IsTerminal as _, Seek as _, SeekFrom};
@@ -17,7 +17,7 @@ use super::{InputFormat, NOTHING_SENT, ProduceArguments};
 use crate::session::{Done, Failure, Session};
 use crate::warn;
 use milena_client::record_json::{JsonError, JsonRecord};
-use milena_client::{ConfigResource, ConfigResourceType};
+use milena_client::{ConfigResource, ConfigResourceType, KeyHash};
 use milena_toolkit::csv::row::Row;
 use milena_toolkit::csv::table::InvalidCsv;
 use milena_toolkit::dead_letter;
@@ -38,6 +38,8 @@ pub(super) struct Import<'a> {
     /// The number of partitions that the topic is known to have.
     partitions: Cell<i32>,
     has_warned: Cell<bool>,
+    /// The hashes that explain the partitions of all keys so far.
+    hashes: RefCell<Option<Vec<KeyHash>>>,
     has_checked_schema: Cell<bool>,
     /// The topic's `retention.ms`, if it is known and deletes records.
     retention_ms: OnceCell<Option<i64>>,
@@ -60,6 +62,7 @@ impl<'a> Import<'a> {
             },
             partitions: Cell::new(1),
             has_warned: Cell::new(false),
+            hashes: RefCell::new(None),
             has_checked_schema: Cell::new(false),
             retention_ms: OnceCell::new(),
         }
@@ -221,6 +224,11 @@ impl<'a> Import<'a> {
             )
             .into());
         }
+        if let (Some(key), Some(index), None) =
+            (&record.key, record.partition, self.arguments.partition)
+        {
+            self.warn_about_partition(key, index, line).await?;
+        }
         if self.arguments.new_timestamps {
             record.clear_timestamp();
         }
@@ -231,6 +239,26 @@ impl<'a> Import<'a> {
             warn(&format!("line {line}: the timestamp {} {reason}", time.0));
         }
         Ok(record)
+    }
+
+    /// A key that was edited, or a topic of another size, makes the exported partition wrong.
+    async fn warn_about_partition(&self, key: &[u8], index: i32, line: u64) -> Done {
+        if self.hashes.borrow().is_none() {
+            // This loads the number of partitions.
+            self.has_partition(i32::MAX).await?;
+        }
+        let mut hashes = self.hashes.borrow_mut();
+        let hashes =
+            hashes.get_or_insert_with(|| vec![KeyHash::Murmur2, KeyHash::Crc32, KeyHash::Fnv1a]);
+        let were_explained = !hashes.is_empty();
+        let count = self.partitions.get().max(1) as usize;
+        hashes.retain(|hash| hash.partition(key, count) == index as usize);
+        if were_explained && hashes.is_empty() {
+            warn(&format!(
+                "line {line}: the record stays in partition {index}, but the usual partitioners put its key elsewhere; to choose partitions by key, pass --ignore-partitions"
+            ));
+        }
+        Ok(())
     }
 
     async fn why_too_old(&self, time: Timestamp) -> Option<String> {

@@ -20,7 +20,14 @@ impl Values<'_> {
         }
         str::from_utf8(bytes).map_err(|_| "the text is not UTF-8; save the file as UTF-8")?;
         json_text::validate(bytes).map_err(|error| {
-            format!("invalid JSON: {error} of this document; for other formats, see --input")
+            let advice = if bytes.starts_with(b"{") {
+                ""
+            } else {
+                "the elements of an array must be objects; "
+            };
+            format!(
+                "invalid JSON: {error} of this document; {advice}for other formats, see --input"
+            )
         })?;
         let mut record = JsonRecord::default();
         record.value = Some(if bytes.contains(&b'\n') || bytes.contains(&b'\r') {

@@ -26,6 +26,8 @@ use milena_wire::model::shown;
 use milena_wire::record::ConsumerRecord;
 
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
+/// The records of one poll can expand a lot, so they are sent in parts of about this size.
+const CHUNK_BYTES: usize = 256 << 10;
 
 /// What becomes of the matching records.
 enum Output {
@@ -63,7 +65,9 @@ impl Output {
             Output::Decoded(exporter) => {
                 let displayed = Displayed::of(cx, record).await;
                 cx.schemas.check_available()?;
-                exporter.write(&displayed.view(record), text);
+                exporter
+                    .write(&displayed.view(record), text)
+                    .map_err(PageError::from_input)?;
             }
             Output::Count => {}
         }
@@ -204,6 +208,9 @@ async fn write_records(
             if filter.matches(cx, record, *status).await? {
                 matches += 1;
                 output.add(cx, record, &mut text).await?;
+            }
+            if text.len() >= CHUNK_BYTES {
+                send(sender, std::mem::take(&mut text)).await?;
             }
         }
         read += records.len();

@@ -80,11 +80,12 @@ impl Selection {
         &self,
         cx: &Context,
         filter: &Filter,
+        fields: Option<&Fields>,
     ) -> Result<(Scan<Markup>, Option<Cursor>)> {
         let before: Cursor = scan::parse_cursor(cx.params.get("before"))?;
         if !before.is_empty() {
             let mut scan = self
-                .scan(cx, filter, &before, self.direction.reversed())
+                .scan(cx, filter, fields, &before, self.direction.reversed())
                 .await?;
             // Without earlier matches, the first page is shown.
             if !scan.items.is_empty() || scan.next.is_some() {
@@ -100,7 +101,8 @@ impl Selection {
             start.extend(all.map(|index| (*index, i64::MAX)));
         }
         Ok((
-            self.scan(cx, filter, &start, self.direction).await?,
+            self.scan(cx, filter, fields, &start, self.direction)
+                .await?,
             previous,
         ))
     }
@@ -110,6 +112,7 @@ impl Selection {
         &self,
         cx: &Context,
         filter: &Filter,
+        fields: Option<&Fields>,
         start: &Cursor,
         direction: Direction,
     ) -> Result<Scan<Markup>> {
@@ -117,9 +120,8 @@ impl Selection {
         for (index, range) in &mut ranges {
             *range = direction.rest_of(range, start.get(index).copied().unwrap_or(0));
         }
-        let fields = record_filter::fields(cx)?;
         let row = async |cx: &Context, record: &ConsumerRecord, status| {
-            row(cx, record, status, fields.as_ref()).await
+            row(cx, record, status, fields).await
         };
         let mut scan = scan::scan(cx, filter, ranges, direction, PAGE_RECORDS, row).await?;
         if let Some(next) = &mut scan.next {
@@ -218,7 +220,8 @@ async fn results(cx: &Context, topic: &TopicDescription) -> Result<Markup> {
             .find_latest(cx, &selection.ranges, Instant::now() + READ_TIME)
             .await?;
     }
-    let (scan, previous) = selection.scan_page(cx, &filter).await?;
+    let fields = record_filter::fields(cx)?;
+    let (scan, previous) = selection.scan_page(cx, &filter, fields.as_ref()).await?;
     let ends = selection
         .ranges
         .iter()
@@ -235,7 +238,7 @@ async fn results(cx: &Context, topic: &TopicDescription) -> Result<Markup> {
     let rows = html! { @for row in &scan.items { (row) } };
     Ok(html! {
         (status_bar(cx, &summary(cx, &selection, &scan), is_live.then_some(&tail)))
-        @for note in filter.notes() { p.notice.warn { (note) } }
+        @for note in filter.notes().into_iter().chain(fields.iter().flat_map(Fields::notes)) { p.notice.warn { (note) } }
         @if !missing.is_empty() {
             p.notice.warn { "The records of " (format::numbered("partition", &missing)) " are not shown, because no leader responded." }
         }
@@ -367,7 +370,8 @@ pub(super) async fn row(
     );
     let mut displayed = Displayed::of(cx, record).await;
     if let Some(fields) = fields {
-        displayed.value.bytes = Some(fields.object(&displayed.view(record)).into());
+        let object = fields.object(&displayed.view(record));
+        displayed.value.bytes = Some(object.unwrap_or_else(|error| error.to_string()).into());
     }
     let Displayed { key, value } = displayed;
     html! { tr.aborted[status == Status::Aborted].undecided[!status.is_final()] data-record={ (record.partition) "." (record.offset) } {

@@ -11,6 +11,8 @@ use crate::json_text;
 
 /// The number of significant digits that spreadsheets keep.
 const DIGITS_MAX: usize = 15;
+const MONTHS: &str =
+    "january february march april may june july august september october november december";
 
 /// Whether a spreadsheet could evaluate the text.
 pub fn starts_like_formula(text: &str) -> bool {
@@ -22,13 +24,20 @@ fn needs_guard(text: &str) -> bool {
     let plain = text.trim_start_matches('\'').trim();
     let is_numeric = plain.contains(|character: char| character.is_ascii_digit())
         && plain
-            .chars()
-            .all(|character| "0123456789 .,:/-+%eE()$€£#".contains(character));
+            .split(|character| "0123456789 .,:/-+%()$€£#".contains(character))
+            .all(is_word_of_number);
     plain.is_empty()
         || is_numeric
         || starts_like_formula(text)
         || ["true", "false", "null"].contains(&&*plain.to_ascii_lowercase())
         || is_structured(plain)
+}
+
+/// Whether letters can be part of a number, a date or a time of day.
+fn is_word_of_number(word: &str) -> bool {
+    let word = word.to_ascii_lowercase();
+    let is_month = word.len() >= 3 && MONTHS.split(' ').any(|month| month.starts_with(&word));
+    is_month || ["", "e", "am", "pm"].contains(&&*word)
 }
 
 pub(crate) fn is_structured(text: &str) -> bool {
@@ -57,6 +66,13 @@ pub(crate) fn loses_digits(number: &str) -> bool {
     order != Some(Ordering::Equal)
 }
 
+/// Whether a spreadsheet would save this number as another one.
+fn is_long(number: &str) -> bool {
+    let mantissa = number.split(['e', 'E']).next().unwrap_or_default();
+    let significant = mantissa.trim_matches(['-', '0', '.']).replace('.', "");
+    significant.len() > DIGITS_MAX || loses_digits(number)
+}
+
 /// Returns the cell for a text.
 pub fn guard(text: &str) -> Cow<'_, str> {
     if needs_guard(text) {
@@ -81,15 +97,16 @@ pub(crate) fn unguard(cell: &str) -> Option<&str> {
 /// Returns the digits of a cell that is marked as a long number.
 pub(crate) fn long_number(cell: &str) -> Option<&str> {
     cell.strip_prefix('#')
-        .filter(|number| is_number(number) && loses_digits(number))
+        .filter(|number| is_number(number) && is_long(number))
 }
 
 /// Returns the cell for a JSON value.
 pub(crate) fn from_json(json: &str) -> String {
     match serde_json::from_str::<String>(json) {
-        Ok(text) => guard(&text).into_owned(),
-        Err(_) if is_number(json) && loses_digits(json) => format!("#{json}"),
-        Err(_) => json.to_owned(),
+        // A zero byte would make the file binary.
+        Ok(text) if !text.contains('\0') => guard(&text).into_owned(),
+        _ if is_number(json) && is_long(json) => format!("#{json}"),
+        _ => json.to_owned(),
     }
 }
 

@@ -101,16 +101,16 @@ impl AllColumns {
         let json = value.json(view).unwrap_or_default();
         let is_divided = json.starts_with("{\"")
             && !json.starts_with(r#"{"base64":"#)
+            && !json.contains(r"\u0000")
             && json.len() <= DIVIDED_BYTES_MAX;
+        let leaves = is_divided
+            .then(|| json_text::flatten(json.as_bytes()))
+            .flatten();
         Row {
             leading: self.leading.iter().map(cell_of).collect(),
             headers: cell_of(headers),
-            leaves: if is_divided {
-                json_text::flatten(json.as_bytes())
-            } else {
-                Vec::new()
-            },
-            whole: (!is_divided).then_some(json),
+            whole: leaves.is_none().then_some(json),
+            leaves: leaves.unwrap_or_default(),
         }
     }
 

@@ -121,7 +121,9 @@ fn title_rows(sample: &[RawRow<'_>]) -> usize {
         let is_padded = sample[..*at]
             .last()
             .is_some_and(|title| title.cells.len() > 1);
-        let is_wide = sample[*at].filled() > 2;
+        // A space after a comma suggests a sentence or an address.
+        let is_wide =
+            sample[*at].filled() > 2 && !sample[*at].cells.iter().any(|cell| cell.starts_with(' '));
         is_padded || is_wide || sample[*at].follows_blank_line
     };
     sample

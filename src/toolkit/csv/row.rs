@@ -88,7 +88,8 @@ impl<'t> Row<'t> {
             self.record.value = bytes(Part::Value, cell).map_err(|error| error.to_string())?;
             self.has_whole_value = true;
         } else if cell.starts_with('{') && cell::is_structured(cell) {
-            let mut others = json_text::flatten(cell.as_bytes());
+            let mut others = json_text::flatten(cell.as_bytes())
+                .ok_or("the column %value has too many fields to be combined with other columns")?;
             others.retain(|(path, _)| !filled.contains(&path[..]));
             self.others = others;
         } else {

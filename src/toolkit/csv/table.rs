@@ -143,7 +143,16 @@ impl Table {
         if row.cells[0].starts_with(INCOMPLETE) {
             return Err(format!("records are missing: {}", shown(&row.cells[0])));
         }
-        if row.text.contains(['\n', '\r']) && row.text.matches('"').count() % 2 == 1 {
+        // The reader lets an open quotation take the lines up to the next quotation mark.
+        let is_quoted = |cell: &str| {
+            row.text
+                .contains(&format!("\"{}\"", cell.replace('"', "\"\"")))
+        };
+        if row
+            .cells
+            .iter()
+            .any(|cell| cell.contains(['\n', '\r']) && !is_quoted(cell))
+        {
             return Err("a quotation mark is not closed".to_owned());
         }
         if self.is_spaced && row.cells.iter().any(|cell| cell.starts_with(" \"")) {
@@ -223,6 +232,15 @@ impl Table {
 fn explain(name: &str, doubt: Doubt) -> InvalidCsv {
     let name = shown(name);
     let ((line, cell), doubt, remedy) = match doubt {
+        Doubt::DecimalComma(example)
+            if example.1.trim().rsplit(',').next().map(str::len) == Some(3) =>
+        {
+            (
+                example,
+                "may have a comma between its thousands, which you must remove",
+                "--decimal-comma if it is a decimal comma".to_owned(),
+            )
+        }
         Doubt::DecimalComma(example) => (
             example,
             "may have a decimal comma",

@@ -82,6 +82,16 @@ fn an_ambiguous_or_broken_file_is_rejected_with_its_line_and_cause() {
         (b"a,b\n\"x\ny\",1\n1,2,3", "line 4: “3” is in column 3"),
         (b"a,b\n1", "line 2: the header in line 1 has 2 cells"),
         (b"a,b\n1,\"x\n2,y", "line 2: a quotation mark"),
+        (b"a,b\n1,x\n2,\"y\n", "line 3: a quotation mark"),
+        (b"a,b\n1,\"x\n2,y\n3,\"z\n4,w", "line 2: a quotation mark"),
+        (
+            b"a\nx\n1 High St, Leeds, UK\n2 Low St, Hull, UK",
+            "line 3: “Leeds” is in column 2",
+        ),
+        (
+            b"a,b\n1,\"1,200\"",
+            "line 2: “1,200” in the column b may have a comma between",
+        ),
         (b"a,a\n1,2", "line 1: two columns"),
         (b"1,x\n2,y", "line 1: “1” looks like data"),
         (b"a,b\n1,2\na,b", "line 3: the header is repeated"),
@@ -122,6 +132,19 @@ fn options_decide_on_ambiguous_columns() {
 }
 
 #[test]
+fn dates_with_words_and_long_fractions_are_marked() {
+    for (json, expected) in [
+        (r#""Sep-2""#, "'Sep-2"),
+        (r#""10:30 AM""#, "'10:30 AM"),
+        (r#""order 5""#, "order 5"),
+        ("1769860800.123456", "#1769860800.123456"),
+        ("0.000123456789012345", "0.000123456789012345"),
+    ] {
+        assert_eq!(super::cell::from_json(json), expected);
+    }
+}
+
+#[test]
 fn an_export_has_no_formulas_and_is_imported_as_the_same_records() {
     let originals = [
         (
@@ -137,6 +160,8 @@ fn an_export_has_no_formulas_and_is_imported_as_the_same_records() {
         (None, Some("+ text;\t=1\n")),
         (Some("\0"), Some("\0")),
         (Some(r#"{"id":1}"#), Some("{}")),
+        (Some(r#"{"id": 4}"#), Some(r#"{"base64":"gAA="}"#)),
+        (Some(r#"{"base64":"gAA="}"#), Some(r#"{"zip":"a\u0000b"}"#)),
         (Some("gone"), None),
     ];
     let mut exporter = Exporter::new(Format::Csv, None);
@@ -144,7 +169,9 @@ fn an_export_has_no_formulas_and_is_imported_as_the_same_records() {
     for (index, (key, value)) in originals.into_iter().enumerate() {
         let mut record = record(key, value);
         record.headers = vec![("trace".to_owned(), None)];
-        exporter.write(&RecordView::new(&record, [None, None]), &mut file);
+        exporter
+            .write(&RecordView::new(&record, [None, None]), &mut file)
+            .unwrap();
         if index == 1 {
             exporter.flush(&mut file);
         }

@@ -32,6 +32,9 @@ pub(super) struct Condition {
     time: Option<Timestamp>,
     is_quoted: bool,
     has_met_time: Cell<bool>,
+    has_met_equal: Cell<bool>,
+    /// Whether a number was ordered by its text, because the operand is not a number.
+    has_ordered_number: Cell<bool>,
 }
 
 impl Condition {
@@ -65,6 +68,8 @@ impl Condition {
             is_quoted: value != operand,
             text: value,
             has_met_time: Cell::new(false),
+            has_met_equal: Cell::new(false),
+            has_ordered_number: Cell::new(false),
         };
         Ok((name, condition))
     }
@@ -87,12 +92,22 @@ impl Condition {
         if self.has_met_time.get() {
             return self.check_time().err().map(|error| error.to_string());
         }
+        if self.has_ordered_number.get() {
+            return Some(format!(
+                "“{}” is not a number, so numbers were compared with it as text.",
+                shown(&self.text)
+            ));
+        }
+        let is_confirmed = match self.operator {
+            Operator::Equals | Operator::Differs => self.has_met_equal.get(),
+            _ => has_matches,
+        };
         let is_connective = |word: &str| {
             ["and", "or", "&&", "||"].contains(&&*word.to_lowercase())
                 || word.contains(OPERATOR_CHARS)
         };
         let is_suspect = !self.is_quoted && self.text.split(' ').skip(1).any(is_connective);
-        (is_suspect && !has_matches).then(|| {
+        (is_suspect && !is_confirmed).then(|| {
             format!(
                 "“{}” was compared as one text. Combine whole conditions, as in status = new or status = paid.",
                 shown(&self.text)
@@ -148,9 +163,11 @@ impl Condition {
             Instant::parse(str::from_utf8(actual).ok()?)?.compare(operand)
         };
         let equals = || {
-            actual == self.text.as_bytes()
+            let is_equal = actual == self.text.as_bytes()
                 || temporal() == Some(Ordering::Equal)
-                || (is_literal && numeric() == Some(Ordering::Equal))
+                || (is_literal && numeric() == Some(Ordering::Equal));
+            self.has_met_equal.update(|earlier| earlier || is_equal);
+            is_equal
         };
         match &self.operator {
             Operator::Exists => true,
@@ -161,6 +178,9 @@ impl Condition {
             // The unit of a number is unknown.
             Operator::Ordered(_) if is_literal && self.instant.is_some() => false,
             Operator::Ordered(accepts) => {
+                let is_number = is_literal && actual.last().is_some_and(u8::is_ascii_digit);
+                self.has_ordered_number
+                    .update(|earlier| earlier || is_number);
                 accepts(temporal().unwrap_or_else(|| actual.cmp(self.text.as_bytes())))
             }
         }

@@ -1,7 +1,7 @@
 //! Combines conditions with `and`, `or`, `not` and parentheses.
 //!
 //! An operand needs no quotes, so `title = war and peace` is one condition. `and` and `or` separate
-//! conditions as soon as the text has a second operator, a `not`, or a quoted first operand.
+//! conditions as soon as the text has a second operator or a quoted first operand, or `not` follows.
 
 use super::InvalidFilter;
 use super::condition::OPERATOR_CHARS;
@@ -55,7 +55,8 @@ fn is_one_condition(text: &str) -> bool {
     let continues_operand = first.contains(OPERATOR_CHARS)
         && !first.trim_end().ends_with(['"', '\''])
         && !rest.contains(OPERATOR_CHARS)
-        && !rest.split(' ').any(|word| word.eq_ignore_ascii_case("not"));
+        && after_keyword(rest, &[AND, OR].concat())
+            .is_none_or(|second| after_not(second.trim_start()).is_none());
     rest.is_empty() || continues_operand
 }
 

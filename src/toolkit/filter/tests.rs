@@ -77,6 +77,21 @@ fn a_member_of_the_value_takes_precedence_and_is_reported() {
 }
 
 #[test]
+fn a_name_keeps_meaning_the_member_once_a_value_has_it() {
+    let text = FilterText {
+        conditions: "topic != x",
+        ..FilterText::default()
+    };
+    let filter = Filter::new(text, NOW).unwrap();
+    let results = ["{}", r#"{"topic":"x"}"#, "{}"]
+        .map(|json| filter.matches(&RecordView::new(&record(None, Some(json)), [None, None])));
+    assert_eq!(results, [true, false, false]);
+    assert!(filter.notes()[0].contains("until a value had"));
+    assert!(matches("%cpu > 1", r#"{"%cpu":2}"#).unwrap());
+    assert!(matches("t = do or do not", r#"{"t":"do or do not"}"#).unwrap());
+}
+
+#[test]
 fn conditions_are_combined_and_unquoted_text_stays_one_operand() {
     let json =
         r#"{"a":1,"b":2,"not":3,"title":"war and peace","name":"O'Brien (Jr.)","q":"x) or y=1"}"#;
@@ -117,6 +132,12 @@ fn a_result_that_would_mislead_has_a_note() {
             "status = new or paid",
             "“new or paid” was compared as one text.",
         ),
+        (
+            "status != new or paid",
+            "“new or paid” was compared as one text.",
+        ),
+        ("total > 1,5", "“1,5” is not a number"),
+        ("%kee = 1", "No record has the field “%kee”."),
         ("time > 1769860800", "“1769860800” is not a time."),
     ] {
         let (_, notes) = run(filter, &record).unwrap();
@@ -202,7 +223,6 @@ fn invalid_conditions_are_errors_and_invalid_values_do_not_match() {
         "a=1 and b=2 or",
         "()",
         "a like 1 and b=2",
-        "%kee=1",
         "%time > yesterday",
         &format!("{}a{}", "(".repeat(17), ")".repeat(17)),
         &("not ".repeat(100_000) + "a"),
