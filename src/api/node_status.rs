@@ -2,7 +2,7 @@
 //! dry run of an unclean election.
 //!
 //! The request is a version of the node request, so a broker that does not know it returns
-//! UNSUPPORTED_VERSION and keeps the connection. Invariant: it needs the same permissions as
+//! UNSUPPORTED_VERSION and keeps the connection. Invariant: the status of the cluster needs the same permissions as
 //! DescribeLogDirs and AlterReplicaLogDirs, which also name the partitions of all topics.
 
 use std::rc::Rc;
@@ -13,14 +13,14 @@ use crate::audit;
 use crate::errors::ApiError;
 use crate::gateway::Gateway;
 use crate::handler::REQUEST_TIMEOUT;
-use crate::request_context::{Operation, RequestContext, Resource, authorize};
+use crate::request_context::{Operation, RequestContext, Resource, authorize, authorize_quietly};
 use crate::security::access::{explain_access, is_about_sender};
 use milena_metadata::controller;
 use milena_net::{LocalBoxFuture, Reply};
 use milena_quorum::node_request::{Refused, respond};
 use milena_telemetry::audit::PendingEvent;
 use milena_wire::model::ErrorCode;
-use milena_wire::model::health::StatusRequest;
+use milena_wire::model::health::{StatusRequest, WaitingRecords};
 use milena_wire::protocol::RequestHead;
 
 /// The maximum size of a request, which contains a path or the names of topics.
@@ -40,6 +40,10 @@ pub(crate) fn serve(
             }
             StatusRequest::ExplainAccess(question) => {
                 let answer = json!(explain_access(context, question)?).to_string();
+                return Ok(Box::pin(std::future::ready(Ok(answer.into_bytes()))));
+            }
+            StatusRequest::WaitingRecords(group) => {
+                let answer = json!(waiting_records(gateway, context, &group)?).to_string();
                 return Ok(Box::pin(std::future::ready(Ok(answer.into_bytes()))));
             }
             StatusRequest::RemoveStray(_) | StatusRequest::StartScrub(_) => {
@@ -65,6 +69,27 @@ pub(crate) fn serve(
         }
         respond(id, result)
     })
+}
+
+/// Needs the same permissions as DescribeShareGroupOffsets, and omits the same topics.
+fn waiting_records(
+    gateway: &Gateway,
+    context: &RequestContext,
+    group: &str,
+) -> Result<WaitingRecords, Refused> {
+    if !authorize(context, Operation::Describe, Resource::Group(group)) {
+        return Err(refused(
+            ErrorCode::GroupAuthorizationFailed,
+            "the request needs Describe on the group",
+        ));
+    }
+    let all = gateway.shares.metrics.waiting.of_group(group).into_iter();
+    let visible = all.filter(|(name, _)| {
+        authorize_quietly(context, Operation::Describe, Resource::Topic(&name.topic))
+    });
+    Ok(visible
+        .map(|(name, waiting)| (name.topic.to_string(), name.partition, waiting))
+        .collect())
 }
 
 fn plan_elections(
@@ -96,6 +121,8 @@ fn admit(context: &RequestContext, body: &[u8]) -> Result<StatusRequest, Refused
     let (operation, reason) = match request {
         // It qualifies the metadata, which every client may read.
         StatusRequest::Staleness => return Ok(request),
+        // It is authorized for its group.
+        StatusRequest::WaitingRecords(_) => return Ok(request),
         StatusRequest::ExplainAccess(ref question) if is_about_sender(question) => {
             return Ok(request);
         }
@@ -161,6 +188,11 @@ mod tests {
             ("eve", r#""ListStrays""#, denied),
             ("eve", r#"{"PlanElections":null}"#, denied),
             ("ada", r#""Health""#, admitted),
+            (
+                "ada",
+                r#"{"WaitingRecords":"g"}"#,
+                ErrorCode::GroupAuthorizationFailed,
+            ),
             ("ada", remove, denied),
             ("root", remove, admitted),
             ("root", "{", ErrorCode::InvalidRequest),

@@ -18,6 +18,7 @@ use milena_client::{
 };
 use milena_config::properties;
 use milena_security::QuotaName;
+use milena_wire::model::{ErrorCode, shell_word};
 
 /// The arguments of `milena configs`.
 #[derive(Debug, Args)]
@@ -427,7 +428,14 @@ async fn alter(session: &Session, arguments: &ConfigsArguments) -> Done {
         "no entity name specified; add --entity-name NAME, or --entity-default for all brokers",
     )?;
     let resource = ConfigResource::new(kind, name);
-    let changes = BTreeMap::from([(resource, changes(arguments)?)]);
+    let changes = changes(arguments)?;
+    let dead_letter_topic = changes.iter().find_map(|(key, change)| match change {
+        AlterConfigOp::Set(topic) if key == "errors.deadletterqueue.topic.name" => {
+            Some(topic.clone()).filter(|topic| !topic.is_empty())
+        }
+        _ => None,
+    });
+    let changes = BTreeMap::from([(resource, changes)]);
     let altered = session.admin.incremental_alter_configs(changes, false);
     for (resource, altered) in altered.await? {
         altered?;
@@ -440,7 +448,62 @@ async fn alter(session: &Session, arguments: &ConfigsArguments) -> Done {
         let line = format!("Completed updating {default}config for {title}.");
         session.print_result(&line, &json!({"updated": title}));
     }
+    if let Some(topic) = dead_letter_topic {
+        warn_about_dead_letter_topic(session, &topic).await;
+    }
     Ok(())
+}
+
+/// Kafka accepts any name, and then drops the letters.
+async fn warn_about_dead_letter_topic(session: &Session, topic: &str) {
+    const ENABLE: &str = "errors.deadletterqueue.group.enable";
+    let describe = async |kind, name: &str| {
+        let described = session
+            .admin
+            .describe_configs(vec![ConfigResource::new(kind, name)])
+            .await;
+        Some(described.ok()?.pop_first()?.1)
+    };
+    let value = |entries: &[ConfigEntry], key: &str| {
+        entries
+            .iter()
+            .find(|entry| entry.name == key)?
+            .value
+            .clone()
+    };
+    let cluster = session.admin.describe_cluster(false).await.ok();
+    let broker = cluster
+        .and_then(|cluster| Some(cluster.nodes.first()?.id.to_string()))
+        .unwrap_or_default();
+    let of_broker = describe(ConfigResourceType::Broker, &broker)
+        .await
+        .and_then(Result::ok)
+        .unwrap_or_default();
+    let prefix = value(&of_broker, "errors.deadletterqueue.topic.name.prefix").unwrap_or_default();
+    let is_true =
+        |value: Option<String>| value.is_some_and(|value| value.eq_ignore_ascii_case("true"));
+    let is_created = is_true(value(
+        &of_broker,
+        "errors.deadletterqueue.auto.create.topics.enable",
+    ));
+    let name = shell_word(topic);
+    let problem = match describe(ConfigResourceType::Topic, topic).await {
+        _ if !topic.starts_with(&prefix) => format!("its name does not start with {prefix}"),
+        Some(Err(error))
+            if error.code() == Some(ErrorCode::UnknownTopicOrPartition) && !is_created =>
+        {
+            format!("it does not exist; run: milena topics create {name} --config {ENABLE}=true")
+        }
+        Some(Ok(entries)) if !is_true(value(&entries, ENABLE)) => {
+            format!(
+                "it does not permit them; run: milena configs --topic {name} --add-config {ENABLE}=true"
+            )
+        }
+        _ => return,
+    };
+    crate::warn(&format!(
+        "the dead letters for {name} will be dropped, because {problem}"
+    ));
 }
 
 /// Parses `k1=v1,k2=[v2,v3]`. Commas inside brackets belong to the value.

@@ -19,6 +19,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
+use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 
@@ -32,9 +33,10 @@ use super::signals::StopSignals;
 use crate::client_properties::properties_of;
 use crate::warn;
 use milena_client::record_json::JsonRecord;
-use milena_client::{ClientError, Destination, Producer};
+use milena_client::{ClientError, ConfigResource, ConfigResourceType, Destination, Producer};
 use milena_toolkit::csv::BYTE_ORDER_MARK;
 use milena_toolkit::csv::table::Table;
+use milena_toolkit::schedule;
 use milena_wire::record::ProducerRecord;
 use milena_wire::record::schema_id::Part;
 
@@ -92,6 +94,10 @@ pub(super) struct ProduceArguments {
     // This abbreviation would be ambiguous because of --no-schema.
     #[arg(long, alias = "n")]
     new_timestamps: bool,
+    /// Let share groups receive each record only after this time, such as 15m. The topic needs
+    /// milena.share.scheduled=true
+    #[arg(long, value_name = "DURATION", value_parser = milena_toolkit::time::parse_duration)]
+    delay: Option<Duration>,
     /// Take the text before this separator as the key, as in kcat
     #[arg(short = 'K', value_name = "SEPARATOR")]
     key_separator: Option<String>,
@@ -185,6 +191,25 @@ impl ProduceArguments {
         properties_of(self.reader_config.as_deref(), &given)
     }
 
+    /// A user who may not read the topic's configuration leaves the check to the broker.
+    async fn check_delay(&self, session: &Session) -> Done {
+        let Some(delay) = self.delay else {
+            return Ok(());
+        };
+        crate::consume::require_topic(session, &self.topic).await?;
+        let topic = ConfigResource::new(ConfigResourceType::Topic, &self.topic);
+        for config in session
+            .admin
+            .describe_configs(vec![topic])
+            .await?
+            .into_values()
+            .flatten()
+        {
+            schedule::check_delay(&config, delay).map_err(|error| format!("--delay: {error}"))?;
+        }
+        Ok(())
+    }
+
     fn settings(&self) -> Vec<(&'static str, &str)> {
         let tuning = &self.tuning;
         let keys = [
@@ -215,6 +240,7 @@ pub(super) fn run(arguments: &ProduceArguments) -> ExitCode {
             return Err("reader properties apply only to --input lines".into());
         }
         let reader = LineReader::new(&properties)?;
+        arguments.check_delay(session).await?;
         let producer = session.client.producer(&arguments.settings())?;
         let encoders = &arguments
             .schemas
@@ -438,6 +464,9 @@ impl LineSender<'_> {
             record = record.header(name, value.as_str());
         }
         producer.ready().await?;
+        if let Some(delay) = self.arguments.delay {
+            record = record.timestamp(schedule::after(crate::typed_values::now(), delay));
+        }
         let failures = self.failures.0.clone();
         let has_failed = Arc::clone(&self.has_failed);
         let report = move |stored: Result<_, ClientError>| {

@@ -121,7 +121,10 @@ fn lag_text(lag: &Result<GroupLag, ClientError>) -> String {
     let summary = lag.summary().map(|summary| format!("lag: {summary}\n"));
     let notes = lag.notes().into_iter();
     let notes = notes.map(|note| format!("warning: {note}\n"));
-    summary.into_iter().chain(notes).collect()
+    let waiting = lag
+        .waiting_summary()
+        .map(|waiting| format!("not due yet: {waiting}\n"));
+    summary.into_iter().chain(waiting).chain(notes).collect()
 }
 
 /// Formats a timestamp as in log lines.

@@ -9,6 +9,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::SharePartitionOffsetInfo;
+use milena_wire::model::share::Waiting;
 use milena_wire::model::{Offset, ShortDuration, Timestamp, TopicPartition, shell_operand, shown};
 use milena_wire::record::{AbortedTransactions, BatchHeader, TimestampType};
 
@@ -142,6 +143,17 @@ pub enum Backlog {
 }
 
 impl Backlog {
+    /// Leaves out the records of a share group that are not due yet.
+    #[must_use]
+    pub fn without(self, waiting: Option<Waiting>) -> Backlog {
+        match (self, waiting) {
+            (Backlog::Exact(records), Some(waiting)) => {
+                Backlog::Exact(records.saturating_sub(waiting.records()).max(0))
+            }
+            _ => self,
+        }
+    }
+
     /// Compares a group's offset, if it has one, with the bounds of the log, if they are available.
     pub fn new(offset: Option<Offset>, bounds: Option<LogBounds>) -> Backlog {
         let Some(LogBounds { start, end, .. }) = bounds else {

@@ -10,21 +10,26 @@
 //! Invariants:
 //! - A record has at most one holder, and a finished record never changes again.
 //! - An acknowledgement is confirmed only when all changes up to it are stored.
+//! - No record is delivered during its backoff, or in a batch that is not due.
 //! - No record is delivered before the start offset is stored, or while writes fail.
 
 mod acknowledge;
 mod acquire;
+mod delays;
 pub mod scheduler;
 pub mod sessions;
 #[cfg(test)]
 mod tests;
 mod window;
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
 pub use self::acknowledge::{AcknowledgeError, AcknowledgeType, Acknowledgements};
 pub use self::acquire::{AcquireMode, AcquireRequest, LogBatch};
+pub use self::delays::{Backoff, wake_time};
+use self::delays::{Wait, earlier};
 use self::window::{Durability, State, Status, Window, count};
 use milena_wire::model::share::{DeliveryState, ShareState, StateBatch, StateWrite};
 use milena_wire::model::{LeaderEpoch, Moment, Offset};
@@ -43,6 +48,10 @@ pub struct DeliveryConfig {
     pub allows_renewal: bool,
     /// Whether the group has a dead-letter topic.
     pub has_dead_letter_topic: bool,
+    /// `milena.share.retry.backoff.ms` and its maximum.
+    pub backoff: Backoff,
+    /// The topic's `milena.share.scheduled`.
+    pub is_scheduled: bool,
 }
 
 /// The reason why a record goes to the dead-letter topic.
@@ -92,8 +101,10 @@ pub struct SharePartition {
     state_epoch: i32,
     leader_epoch: LeaderEpoch,
     window: Window,
-    /// No lock expires before this time.
-    next_expiry: Option<Moment>,
+    /// No lock expires and no wait ends before this time.
+    next_timeout: Option<Moment>,
+    /// For each end of a scheduled wait, the time at which the first of its records is due.
+    earliest_due: BTreeMap<Moment, Moment>,
     /// Whether something has changed since the latest write was planned.
     has_changes: bool,
     /// The progress in the write that is in flight.
@@ -128,7 +139,8 @@ impl SharePartition {
             leader_epoch,
             has_changes: state.start_offset != Some(window.start()),
             window,
-            next_expiry: None,
+            next_timeout: None,
+            earliest_due: BTreeMap::new(),
             writing: None,
             planned: WriteNumber(0),
             stored: WriteNumber(0),
@@ -141,9 +153,22 @@ impl SharePartition {
         }
     }
 
-    /// Applies new settings. Existing locks keep their deadlines.
-    pub fn set_config(&mut self, config: DeliveryConfig) {
+    /// Starts the backoff of the loaded records, whose releases were all before `released_by`. The
+    /// time of a release is not stored, so a new leader lengthens a backoff and never shortens it.
+    pub fn resume_backoff(&mut self, released_by: Moment, now: Moment) {
+        for (_, status) in self.window.statuses_mut() {
+            if status.state == State::Available {
+                status.wait = self.config.backoff.wait(status.delivery_count, released_by);
+            }
+        }
+        self.handle_timeout(now);
+    }
+
+    /// Applies new settings. Existing locks keep their deadlines, and waits can only get shorter.
+    pub fn set_config(&mut self, config: DeliveryConfig, now: Moment) {
         self.config = config;
+        self.limit_waits(now);
+        self.handle_timeout(now);
     }
 
     /// Continues in the next epoch of the same leader.
@@ -175,11 +200,15 @@ impl SharePartition {
         std::mem::take(&mut self.counts)
     }
 
-    /// Whether the share-partition can be dropped: it has no locks and nothing left to write.
+    /// Whether the share-partition can be dropped: it has no locks, no backoff and nothing left to
+    /// write. Scheduled records are found again in the log.
     pub fn is_idle(&self) -> bool {
-        let is_busy = |state: &State| matches!(state, State::Acquired { .. } | State::Archiving(_));
+        let is_busy = |status: &Status| {
+            matches!(status.state, State::Acquired { .. } | State::Archiving(_))
+                || matches!(status.wait, Some(Wait::Backoff(_)))
+        };
         let spans = self.window.spans();
-        self.is_stored(self.covering_write()) && !spans.iter().any(|it| is_busy(&it.status.state))
+        self.is_stored(self.covering_write()) && !spans.iter().any(|span| is_busy(&span.status))
     }
 
     /// Archives the available records within `offsets`, which the log no longer has or which must
@@ -207,33 +236,40 @@ impl SharePartition {
         archived
     }
 
-    /// Releases all records of a member whose share session has ended.
+    /// Releases all records of a member whose share session has ended. They get no backoff, because a
+    /// consumer that closes also returns records that it has never processed.
     pub fn release_member(&mut self, member: &str) {
-        self.release_where(|status| status.is_held_by(member));
+        self.release_where(None, |status| status.is_held_by(member));
     }
 
     /// The time at which [`Self::handle_timeout`] must be called.
     pub fn next_timeout(&self) -> Option<Moment> {
-        self.next_expiry
+        self.next_timeout
     }
 
-    /// Releases the records whose lock has expired.
+    /// Ends the waits that are over, and releases the records whose lock has expired.
     pub fn handle_timeout(&mut self, now: Moment) {
-        let expiry = |status: &Status| match status.state {
+        let deadline = |status: &Status| match status.state {
             State::Acquired { expires, .. } => Some(expires),
-            _ => None,
+            _ => status.wait.map(Wait::end),
         };
-        self.counts.expired += self.release_where(|it| expiry(it).is_some_and(|at| at <= now));
+        self.end_waits(now);
+        let has_expired = |status: &Status| deadline(status).is_some_and(|at| at <= now);
+        self.counts.expired += self.release_where(Some(now), has_expired);
         let spans = self.window.spans();
-        self.next_expiry = spans.iter().filter_map(|it| expiry(&it.status)).min();
+        self.next_timeout = spans.iter().filter_map(|span| deadline(&span.status)).min();
     }
 
     /// Releases the selected records, and returns their number.
-    fn release_where(&mut self, is_selected: impl Fn(&Status) -> bool) -> i64 {
+    fn release_where(
+        &mut self,
+        failed_at: Option<Moment>,
+        is_selected: impl Fn(&Status) -> bool,
+    ) -> i64 {
         let mut released = 0;
         for (records, status) in self.window.statuses_mut() {
             if is_selected(status) {
-                release(&self.config, status, records, &mut self.counts);
+                release(&self.config, status, records, failed_at, &mut self.counts);
                 released += records;
             }
         }
@@ -245,7 +281,7 @@ impl SharePartition {
     /// Returns the deadline of a lock that is taken or renewed at `now`.
     fn lock_until(&mut self, now: Moment) -> Moment {
         let expires = now + self.config.lock_duration;
-        self.next_expiry = Some(self.next_expiry.map_or(expires, |next| next.min(expires)));
+        self.next_timeout = earlier(self.next_timeout, Some(expires));
         expires
     }
 
@@ -378,10 +414,18 @@ fn loaded_status(config: &DeliveryConfig, batch: &StateBatch) -> Status {
     status
 }
 
-/// Ends the lock of records. They become available, unless that was their last delivery.
-fn release(config: &DeliveryConfig, status: &mut Status, records: i64, counts: &mut RecordCounts) {
+/// Ends the lock of records. They become available, unless that was their last delivery. Their
+/// backoff starts at `failed_at`.
+fn release(
+    config: &DeliveryConfig,
+    status: &mut Status,
+    records: i64,
+    failed_at: Option<Moment>,
+    counts: &mut RecordCounts,
+) {
     if status.delivery_count < config.delivery_count_limit {
         status.change_to(State::Available);
+        status.wait = failed_at.and_then(|at| config.backoff.wait(status.delivery_count, at));
     } else {
         counts.exhausted += records;
         give_up(config, status, DeadLetterCause::Exhausted);

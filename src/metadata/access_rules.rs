@@ -10,6 +10,7 @@ use rpds::{HashTrieMapSync, RedBlackTreeMapSync};
 use crate::controller::{RECORDS_VERSION, records_level};
 use crate::image::Image;
 use crate::refusal::Refusal;
+use crate::share_settings::{DELAYS_LEVEL, is_delay_key};
 use crate::topic_policy;
 use milena_security::identity::{GROUP, Groups};
 use milena_security::principal::USER;
@@ -129,7 +130,11 @@ pub fn admit_acl(image: &Image, acl: &Acl) -> Result<(), Refusal> {
     if !is_newer_acl(acl) {
         return Ok(());
     }
-    require_level(image, "an ACL for a group or an address range")
+    require_level(
+        image,
+        "an ACL for a group or an address range",
+        (RULES_LEVEL, "0.3"),
+    )
 }
 
 /// Like [`admit_acl`], for keys that are to be set.
@@ -137,16 +142,20 @@ pub fn admit_keys<'a>(
     image: &Image,
     mut keys: impl Iterator<Item = &'a str>,
 ) -> Result<(), Refusal> {
-    keys.find(|it| is_rule_key(it))
-        .map_or(Ok(()), |key| require_level(image, key))
+    keys.try_for_each(|key| match key {
+        _ if is_rule_key(key) => require_level(image, key, (RULES_LEVEL, "0.3")),
+        _ if is_delay_key(key) => require_level(image, key, (DELAYS_LEVEL, "0.4")),
+        _ => Ok(()),
+    })
 }
 
-fn require_level(image: &Image, rule: &str) -> Result<(), Refusal> {
-    if records_level(image) >= RULES_LEVEL {
+/// `version` is the first that has the level.
+fn require_level(image: &Image, rule: &str, (level, version): (i16, &str)) -> Result<(), Refusal> {
+    if records_level(image) >= level {
         return Ok(());
     }
     Err(Refusal::UnsupportedVersion(format!(
-        "Nodes before version 0.3 would ignore {}. When every node is upgraded, run: milena features upgrade --feature {RECORDS_VERSION}={RULES_LEVEL}",
+        "Nodes before version {version} would ignore {}. When every node is upgraded, run: milena features upgrade --feature {RECORDS_VERSION}={level}",
         shown(rule)
     )))
 }

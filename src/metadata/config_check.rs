@@ -8,6 +8,7 @@
 use super::config_layers::{ConfigLayers, ConfigTables};
 use super::effective_config::entries;
 use super::image::ConfigValues;
+use crate::share_settings::check_schedule;
 use crate::topic_policy::{NAME_PATTERN, TopicPolicy};
 use milena_patterns::topic_pattern::TopicPattern;
 use milena_security::redaction::{KEY_INSTEAD_OF_PATH, is_key_material};
@@ -206,7 +207,7 @@ pub fn check_topic(
             "conflict topic config setting {min} ({least}) > {max} ({most})"
         )));
     }
-    Ok(())
+    check_schedule(tables, &layers)
 }
 
 /// The lower bound for the offset map of one cleaner thread, in bytes.

@@ -208,13 +208,18 @@ impl<'a> ConfigLayers<'a> {
     }
 
     /// The topic keys to describe. Internal keys are left out unless the topic sets them, as in
-    /// Kafka, and so are Confluent's and the protection from deletion.
+    /// Kafka, and so are Confluent's, the protection from deletion and the schedule.
     pub fn described_topic_keys(&self) -> impl Iterator<Item = &'static ConfigKey> {
         self.tables.topic.iter().filter(|key| {
             let is_set = self
                 .topic
                 .is_some_and(|values| values.contains_key(key.name));
-            let prefixes = ["internal.", "confluent.", "milena.deletion."];
+            let prefixes = [
+                "internal.",
+                "confluent.",
+                "milena.deletion.",
+                "milena.share.",
+            ];
             is_set || !prefixes.iter().any(|it| key.name.starts_with(it))
         })
     }

@@ -9,6 +9,7 @@ mod deletion_hold;
 mod nodes;
 mod partitions;
 mod settings;
+mod share_groups;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -83,6 +84,7 @@ pub fn assess(facts: &Facts<'_>) -> ClusterHealth {
     problems.extend(nodes::problems(facts));
     problems.extend(counts.problems());
     problems.extend(settings::problems(facts));
+    problems.extend(share_groups::problems(facts));
     problems.extend(deletion_hold::problems(facts));
     problems.sort_by_key(|problem| problem.severity);
     for problem in &mut problems {

@@ -30,6 +30,7 @@ pub mod recovery;
 pub mod refusal;
 pub mod schema_ids;
 pub mod security_image;
+pub mod share_settings;
 pub mod special_replicas;
 pub mod topic_defaults;
 pub mod topic_policy;

@@ -152,9 +152,11 @@ impl TopicSettings {
     pub fn from_layers(layers: &ConfigLayers<'_>, tables: &ConfigTables) -> TopicSettings {
         let config = EffectiveConfig::of_topic(layers, tables);
         let policies = config.list(key!("cleanup.policy"));
+        // A scheduled topic does not inherit compaction or `LogAppendTime` from the broker.
+        let is_scheduled = config.get(key!("milena.share.scheduled")) == Some(true);
         TopicSettings {
             deletes: policies.iter().any(|policy| policy == "delete"),
-            compacts: policies.iter().any(|policy| policy == "compact"),
+            compacts: !is_scheduled && policies.iter().any(|policy| policy == "compact"),
             compression_type: config.read(key!("compression.type")),
             compression_gzip_level: config.read(key!("compression.gzip.level")),
             compression_lz4_level: config.read(key!("compression.lz4.level")),
@@ -184,8 +186,8 @@ impl TopicSettings {
             max_message_bytes: config.read(key!("max.message.bytes")),
             message_timestamp_after_max_ms: config.read(key!("message.timestamp.after.max.ms")),
             message_timestamp_before_max_ms: config.read(key!("message.timestamp.before.max.ms")),
-            log_append_time: config.read::<String>(key!("message.timestamp.type"))
-                == "LogAppendTime",
+            log_append_time: !is_scheduled
+                && config.read::<String>(key!("message.timestamp.type")) == "LogAppendTime",
             min_cleanable_dirty_ratio: config.read(key!("min.cleanable.dirty.ratio")),
             min_compaction_lag_ms: config.read(key!("min.compaction.lag.ms")),
             min_insync_replicas: config.read(key!("min.insync.replicas")),

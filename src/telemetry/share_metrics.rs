@@ -2,9 +2,53 @@
 //!
 //! Part of [`Metrics`](super::metrics::Metrics). The share-partitions update them once per request.
 
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
+
+use milena_wire::model::TopicPartition;
+use milena_wire::model::share::Waiting;
+
+type WaitingByGroup = BTreeMap<Arc<str>, BTreeMap<TopicPartition, Waiting>>;
+
+/// The records that wait in each share-partition with delays. Clones share them.
+#[derive(Debug, Clone, Default)]
+pub struct WaitingTable(Arc<Mutex<WaitingByGroup>>);
+
+impl WaitingTable {
+    /// Replaces or removes the entry of a share-partition.
+    pub fn set(&self, group: &Arc<str>, partition: &TopicPartition, waiting: Option<Waiting>) {
+        let mut groups = self.groups();
+        let partitions = groups.entry(Arc::clone(group)).or_default();
+        match waiting {
+            Some(waiting) => partitions.insert(partition.clone(), waiting),
+            None => partitions.remove(partition),
+        };
+        if partitions.is_empty() {
+            groups.remove(group);
+        }
+    }
+
+    pub fn of_group(&self, group: &str) -> BTreeMap<TopicPartition, Waiting> {
+        self.groups().get(group).cloned().unwrap_or_default()
+    }
+
+    /// Returns the entry of each group that has one for the partition.
+    pub fn of_partition(&self, partition: &TopicPartition) -> Vec<(Arc<str>, Waiting)> {
+        let groups = self.groups();
+        let entries = groups.iter().filter_map(|(group, partitions)| {
+            Some((Arc::clone(group), *partitions.get(partition)?))
+        });
+        entries.collect()
+    }
+
+    fn groups(&self) -> MutexGuard<'_, WaitingByGroup> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
 
 /// The metrics of the share-partitions that a broker leads. Clones share their values.
 #[derive(Debug, Clone, Default)]
@@ -37,6 +81,8 @@ pub struct ShareMetrics {
     pub dead_letters_dropped: Counter,
     /// Writes to the share coordinator that failed or timed out.
     pub failed_writes: Counter,
+    /// The coordinators of the groups export these records, with the lag.
+    pub waiting: WaitingTable,
 }
 
 impl ShareMetrics {

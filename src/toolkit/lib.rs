@@ -13,6 +13,7 @@ pub mod json_path;
 pub mod json_text;
 pub mod latest;
 pub mod record_view;
+pub mod schedule;
 pub mod text_search;
 pub mod time;
 pub mod units;

@@ -19,6 +19,11 @@ pub fn is_0_3_or_later(description: &str) -> bool {
     !description.starts_with("0.1.") && !description.starts_with("0.2.")
 }
 
+/// Whether a node with this description delays the records of share groups.
+pub fn is_0_4_or_later(description: &str) -> bool {
+    is_0_3_or_later(description) && !description.starts_with("0.3.")
+}
+
 /// Returns the version, followed by the commit in parentheses if that is known.
 pub fn description() -> &'static str {
     static TEXT: LazyLock<String> = LazyLock::new(|| match COMMIT {

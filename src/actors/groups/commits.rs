@@ -16,6 +16,7 @@ use super::shard::GroupShardActor;
 use super::share_state::read_summaries;
 use crate::runtime::gather::{Slot, gather};
 use milena_coordination::lag::share_progress;
+use milena_wire::model::share::Waiting;
 use milena_wire::model::{Offset, Timestamp, TopicPartition};
 
 /// How long a share group waits for the share coordinators. It is shorter than the caller's timeout,
@@ -28,7 +29,12 @@ pub enum Progress {
     /// The group has committed `offset` at the time `at`.
     Committed { offset: Offset, at: Timestamp },
     /// A share group has the start offset `start`. `offset` adds the finished records after it.
-    Shared { start: Offset, offset: Offset },
+    /// Only the partition's leader knows which records are `waiting`.
+    Shared {
+        start: Offset,
+        offset: Offset,
+        waiting: Option<Waiting>,
+    },
     /// The group subscribes to the partition, but has no offset for it.
     Missing,
     /// The group has offsets only for other partitions of the topic, and is not known to read this
@@ -52,6 +58,14 @@ impl Progress {
         match self {
             Progress::Shared { start, .. } => Some(start),
             other => other.offset(),
+        }
+    }
+
+    /// Returns the records that are not due yet, and so are no lag.
+    pub fn waiting(self) -> Option<Waiting> {
+        match self {
+            Progress::Shared { waiting, .. } => waiting,
+            _ => None,
         }
     }
 
@@ -170,7 +184,11 @@ impl Handler<ReadGroupCommits> for GroupActor {
             for (name, reply) in reads {
                 let progress = match timeout_at(deadline, reply).await {
                     Ok(Ok(summary)) => match summary.start_offset.zip(share_progress(&summary)) {
-                        Some((start, offset)) => Progress::Shared { start, offset },
+                        Some((start, offset)) => Progress::Shared {
+                            start,
+                            offset,
+                            waiting: None,
+                        },
                         None => Progress::Missing,
                     },
                     _ => Progress::Unavailable,

@@ -1,11 +1,13 @@
 //! The actor of one share-partition. It drives the [`SharePartition`] state machine: it loads the
-//! state, writes its changes to the share coordinator, and runs the timer of the locks.
+//! state, writes its changes to the share coordinator, and runs the timer of the locks and waits.
 //!
 //! The actor never repairs its state. If the coordinator fences it, it stops, and the next request
 //! starts a new one. Invariant: an acknowledgement that may have been stored is never answered with
 //! an error; its reply slot is dropped instead.
 
 mod fetches;
+mod schedule;
+mod waiting;
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -15,6 +17,7 @@ use actix::WeakRecipient;
 use actix::prelude::*;
 
 use self::fetches::Fetches;
+use self::waiting::WaitingReport;
 use super::context::{GroupSettings, Identity, RETRY_BACKOFF, ShareContext};
 use super::dead_letters;
 use super::loader::{self, fencing_code};
@@ -46,6 +49,7 @@ pub(super) struct SharePartitionActor {
     unconfirmed: VecDeque<(WriteNumber, Slot<Result<(), ShareFailure>>)>,
     scheduler: Scheduler,
     timer: DeadlineTimer,
+    report: WaitingReport,
     _watch: PanicWatch,
 }
 
@@ -60,6 +64,7 @@ impl SharePartitionActor {
         let name = format!("share-partition {identity}");
         SharePartitionActor {
             _watch: PanicWatch::new(name, context.parts.on_panic.clone()),
+            report: WaitingReport::new(&context.parts, &identity),
             identity: Rc::new(identity),
             settings,
             context,
@@ -90,6 +95,7 @@ impl SharePartitionActor {
             let clock = self.context.parts.clock;
             self.timer.fire_by(partition.next_timeout(), clock, ctx);
             count_records(&self.context.parts.metrics, partition.take_counts());
+            self.report.update(partition, clock);
         }
     }
 
@@ -273,7 +279,10 @@ impl Actor for SharePartitionActor {
                 Ok((state, start)) => {
                     let config = actor.settings.delivery;
                     let epoch = actor.identity.leader_epoch.get();
-                    actor.partition = Some(SharePartition::load(config, epoch, &state, start));
+                    let mut partition = SharePartition::load(config, epoch, &state, start);
+                    let now = actor.context.parts.clock.now();
+                    partition.resume_backoff(actor.context.elected_at.get(), now);
+                    actor.partition = Some(partition);
                 }
                 Err(code) => actor.stop_fenced(code, ctx),
             }
@@ -346,7 +355,7 @@ impl Handler<Reconfigure> for SharePartitionActor {
     fn handle(&mut self, Reconfigure(settings): Reconfigure, ctx: &mut Context<Self>) {
         self.settings = settings;
         if let Some(partition) = &mut self.partition {
-            partition.set_config(settings.delivery);
+            partition.set_config(settings.delivery, self.context.parts.clock.now());
         }
         self.advance(ctx);
     }

@@ -14,21 +14,23 @@ use crate::partition::messages::PartitionKey;
 use crate::runtime::clock::Clock;
 use crate::runtime::panic_watch::OnPanic;
 use crate::share_state::ShareStateClient;
-use milena_coordination::share_partition::DeliveryConfig;
+use milena_coordination::share_partition::{Backoff, DeliveryConfig};
 use milena_metadata::controller::share_level;
+use milena_metadata::share_settings::{DEAD_LETTERS_LEVEL, is_scheduled};
 use milena_metadata::{ConfigTables, EffectiveConfig, Image, TopicSettings};
 use milena_settings::key;
+use milena_telemetry::problems::Problems;
 use milena_telemetry::share_metrics::ShareMetrics;
 use milena_telemetry::warnings::RateLimitedWarnings;
 use milena_wire::model::share::SharePartitionKey;
-use milena_wire::model::{BrokerId, LeaderEpoch, ShareOffsetReset, TopicPartition, shown};
+use milena_wire::model::{BrokerId, LeaderEpoch, Moment, ShareOffsetReset, TopicPartition, shown};
 use milena_wire::protocol::messages::ProduceRequest;
 use milena_wire::record::ProduceRules;
 
 /// The delay before a failed operation is attempted again.
 pub(super) const RETRY_BACKOFF: Duration = Duration::from_millis(200);
-/// The level of `share.version` with dead-letter topics.
-const DEAD_LETTERS_LEVEL: i16 = 2;
+/// The default of `milena.share.retry.backoff.max.ms`.
+const BACKOFF_MAX: Duration = Duration::from_secs(300);
 
 /// Returns the validation rules for a batch that is appended now to a topic with these settings.
 pub type ProduceRulesSource = Arc<dyn Fn(&TopicSettings) -> ProduceRules + Send + Sync>;
@@ -47,6 +49,7 @@ pub struct ShareParts {
     pub peers: PeerSettings,
     pub produce_rules: ProduceRulesSource,
     pub metrics: ShareMetrics,
+    pub problems: Problems,
     pub on_panic: OnPanic,
 }
 
@@ -55,6 +58,9 @@ pub(super) struct ShareContext {
     pub(super) parts: ShareParts,
     pub(super) peers: Peers<Call<ProduceRequest>>,
     pub(super) warnings: RateLimitedWarnings,
+    /// When the broker last became the leader of a partition. A backoff that it loads began before
+    /// then, or has ended.
+    pub(super) elected_at: Cell<Moment>,
     image: RefCell<Arc<Image>>,
 }
 
@@ -64,6 +70,7 @@ impl ShareContext {
         ShareContext {
             peers: Peers::new(parts.peers.clone(), client_id),
             warnings: RateLimitedWarnings::new("milena::share", Duration::from_secs(10)),
+            elected_at: Cell::new(parts.clock.now()),
             image: RefCell::default(),
             parts,
         }
@@ -79,10 +86,14 @@ impl ShareContext {
         *self.image.borrow_mut() = image;
     }
 
-    /// Resolves the settings of a group.
-    pub(super) fn settings(&self, group: &str) -> GroupSettings {
+    /// Resolves the settings of a share-partition.
+    pub(super) fn settings(&self, identity: &Identity) -> GroupSettings {
         let image = self.image();
-        let config = self.group_config(&image, group);
+        let config = self.group_config(&image, &identity.key.group);
+        let millis = |key| config.get(key).map(Duration::from_millis);
+        let first = millis(key!("milena.share.retry.backoff.ms")).unwrap_or_default();
+        let max =
+            millis(key!("milena.share.retry.backoff.max.ms")).unwrap_or(first.max(BACKOFF_MAX));
         let dead_letter_topic: String = config.read(key!("errors.deadletterqueue.topic.name"));
         GroupSettings {
             delivery: DeliveryConfig {
@@ -92,6 +103,8 @@ impl ShareContext {
                 allows_renewal: config.read(key!("share.renew.acknowledge.enable")),
                 has_dead_letter_topic: !dead_letter_topic.is_empty()
                     && share_level(&image) >= DEAD_LETTERS_LEVEL,
+                backoff: Backoff { first, max },
+                is_scheduled: is_scheduled(&image, &identity.name.topic),
             },
             offset_reset: config.read(key!("share.auto.offset.reset")),
             committed_only: config.read::<String>(key!("share.isolation.level"))
@@ -104,7 +117,7 @@ impl ShareContext {
     }
 }
 
-/// The settings of a share group that apply at the leader.
+/// The settings of a share group that apply at the leader of one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct GroupSettings {
     pub(super) delivery: DeliveryConfig,

@@ -2,7 +2,7 @@
 //!
 //! The records stay in the Archiving state meanwhile, so a new leader writes them again: a dead
 //! letter can be duplicated. An unavailable topic is retried without limit. If the topic can never
-//! take the letters, they are dropped with a warning, as in Kafka. A letter that it rejects does not
+//! take the letters, they are dropped, as in Kafka, and the health check says so. A letter that it rejects does not
 //! affect the others.
 
 use std::sync::Arc;
@@ -20,11 +20,13 @@ use crate::partition::messages::{Append, PartitionKey, ReadFailure};
 use crate::runtime::gather::gather;
 use milena_coordination::share_partition::{DeadLetterCause, DeadLetters};
 use milena_metadata::controller::{NewTopic, Reply, Request};
-use milena_metadata::{EffectiveConfig, Refusal, TopicSettings};
+use milena_metadata::share_settings::{ENABLE_KEY, UnusableTopic, check_dead_letter_topic};
+use milena_metadata::{Refusal, TopicSettings};
 use milena_replication::Acks;
 use milena_settings::key;
 use milena_storage::ReadError;
 use milena_wire::message;
+use milena_wire::model::health::{Kind, Problem, Severity};
 use milena_wire::model::{BrokerId, ErrorCode, Offset, shown};
 use milena_wire::protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use milena_wire::protocol::messages::{ProduceRequest, wire_uuid};
@@ -36,8 +38,8 @@ use milena_wire::record::{
 const BATCH_BYTES: usize = 512 << 10;
 /// The timeout of each step: creating the topic, waiting for a download, and producing.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// The topic key that permits dead letters.
-const ENABLE_KEY: &str = "errors.deadletterqueue.group.enable";
+/// How long dropped letters remain a problem, if the settings do not explain them.
+const PROBLEM_TIME: Duration = Duration::from_secs(600);
 
 /// The reason why dead letters were not written.
 #[derive(Debug, thiserror::Error)]
@@ -48,16 +50,10 @@ enum LetterError {
     TopicUnavailable,
     #[error("the group has no dead-letter topic any more")]
     NotConfigured,
-    #[error("its name must start with errors.deadletterqueue.topic.name.prefix, and not with __")]
-    InvalidName,
-    #[error(
-        "it does not exist; create it, or set errors.deadletterqueue.auto.create.topics.enable=true"
-    )]
-    Missing,
+    #[error(transparent)]
+    Unusable(#[from] UnusableTopic),
     #[error("it cannot be created: {0}")]
     NotCreated(Refusal),
-    #[error("it does not have {ENABLE_KEY}=true")]
-    NotEnabled,
     #[error("it denies Write to the brokers' principal")]
     Denied,
     #[error("it rejects the records: {0}")]
@@ -136,10 +132,29 @@ pub(super) async fn write(context: &ShareContext, identity: &Identity, letters: 
                     letters[0].offset,
                     shown(&topic)
                 ));
+                raise_problem(context, identity, &topic, &error);
                 letters.drain(..dropped);
             }
         }
     }
+}
+
+/// Reports dropped letters, unless the health check finds their cause in the metadata.
+fn raise_problem(context: &ShareContext, identity: &Identity, topic: &str, error: &LetterError) {
+    if matches!(error, LetterError::Unusable(_) | LetterError::NotConfigured) {
+        return;
+    }
+    let group = shown(&identity.key.group);
+    let message = format!(
+        "the share group {group} has dropped dead letters, because the topic {} cannot be used: {error}",
+        shown(topic)
+    );
+    let advice = "correct the topic; the broker's log has the offsets of the records";
+    let problem = Problem::new(Severity::Warning, Kind::DeadLetters, message, advice);
+    context
+        .parts
+        .problems
+        .raise_for(PROBLEM_TIME, problem.about(group));
 }
 
 /// Writes one batch with the first letters, and returns their number, which is at least 1.
@@ -184,25 +199,19 @@ async fn destination(
 ) -> Result<Destination, LetterError> {
     let parts = &context.parts;
     let image = context.image();
-    let config = EffectiveConfig::of_broker(&image, &parts.tables, parts.broker);
-    let prefix: String = config.read(key!("errors.deadletterqueue.topic.name.prefix"));
     if name.is_empty() {
         return Err(LetterError::NotConfigured);
     }
-    if name.starts_with("__") || !name.starts_with(&prefix) {
-        return Err(LetterError::InvalidName);
-    }
+    check_dead_letter_topic(&image, &parts.tables, parts.broker, name)?;
     if image.topic(name).is_none() {
-        if !config.read::<bool>(key!("errors.deadletterqueue.auto.create.topics.enable")) {
-            return Err(LetterError::Missing);
-        }
         create_topic(context, name).await?;
     }
     let image = context.image();
     let topic = image.topic(name).ok_or(LetterError::TopicUnavailable)?;
     let settings = TopicSettings::resolve(&image, &parts.tables, parts.broker, name);
+    // Someone else may have created it meanwhile.
     if !settings.errors_deadletterqueue_group_enable {
-        return Err(LetterError::NotEnabled);
+        return Err(UnusableTopic::NotEnabled.into());
     }
     let partitions = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
     let index = identity.key.partition % partitions.max(1);
@@ -312,13 +321,25 @@ fn append(
         ("__dlq.errors.message", message),
     ];
     let headers = headers.map(|(key, value)| (key.as_bytes(), Some(value.as_bytes())));
-    let (key, value) = original
-        .map(|record| (record.key.as_deref(), record.value.as_deref()))
-        .filter(|(key, value)| {
-            let size = BatchBuilder::new().size_with(rules.now, *key, *value, &headers);
-            size <= rules.max_message_bytes
+    let copy = original.map(|record| {
+        let kept = record
+            .headers
+            .iter()
+            .map(|(name, value)| (name.as_bytes(), value.as_deref()));
+        // As in Kafka, the letter's own headers replace those of an earlier failure.
+        let kept = kept.filter(|(name, _)| headers.iter().all(|(own, _)| own != name));
+        (
+            record.key.as_deref(),
+            record.value.as_deref(),
+            Vec::from_iter(kept.chain(headers)),
+        )
+    });
+    let (key, value, headers) = copy
+        .filter(|(key, value, headers)| {
+            BatchBuilder::new().size_with(rules.now, *key, *value, headers)
+                <= rules.max_message_bytes
         })
-        .unwrap_or_default();
+        .unwrap_or_else(|| (None, None, headers.to_vec()));
     let bytes_max = rules.max_message_bytes.min(BATCH_BYTES);
     builder.append_within(bytes_max, rules.now, key, value, &headers)
 }

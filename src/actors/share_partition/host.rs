@@ -19,8 +19,9 @@ use crate::partition::host::HostIndex;
 use crate::partition::lookup::find;
 use crate::partition::messages::PartitionKey;
 use milena_metadata::controller::share_level;
+use milena_metadata::{Delta, PartitionDelta};
 use milena_wire::model::share::SharePartitionKey;
-use milena_wire::model::{LeaderEpoch, TopicPartition};
+use milena_wire::model::{BrokerId, LeaderEpoch, TopicPartition};
 
 /// Starts and stops the share-partitions of one arbiter, and forwards requests to them.
 pub struct ShareHost {
@@ -70,7 +71,7 @@ impl ShareHost {
     ) -> Addr<SharePartitionActor> {
         let key = identity.key.clone();
         let leader_epoch = identity.leader_epoch.get();
-        let settings = self.context.settings(&key.group);
+        let settings = self.context.settings(&identity);
         let context = Rc::clone(&self.context);
         let host = ctx.address().downgrade().recipient();
         let actor = SharePartitionActor::new(identity, settings, context, host).start();
@@ -95,6 +96,23 @@ fn led_partition(context: &ShareContext, key: &SharePartitionKey) -> Option<Iden
     })
 }
 
+/// Whether the broker may have taken over a partition from another one.
+fn is_elected(delta: &Delta, broker: BrokerId) -> bool {
+    let has_new_epoch = |change: &PartitionDelta| {
+        let before = change.before.as_ref().map(|before| before.leader_epoch);
+        change
+            .after()
+            .is_some_and(|after| after.leader == broker && Some(after.leader_epoch) != before)
+    };
+    // A snapshot can contain topics that have had other leaders.
+    let mut created = delta
+        .topics_created
+        .iter()
+        .flat_map(|topic| &topic.partitions);
+    created.any(|partition| partition.leader == broker && partition.leader_epoch.0 > 0)
+        || delta.partitions_changed.iter().any(has_new_epoch)
+}
+
 impl Actor for ShareHost {
     type Context = Context<Self>;
 
@@ -114,8 +132,15 @@ impl Handler<MetadataChanged> for ShareHost {
         let has_new_settings = !changed.delta.configs_changed.is_empty()
             || share_level(&changed.image) != share_level(&context.image());
         context.set_image(Arc::clone(&changed.image));
+        if is_elected(&changed.delta, context.parts.broker) {
+            context.elected_at.set(context.parts.clock.now());
+        }
         self.partitions.retain(|key, hosted| {
-            match led_partition(context, key).map(|identity| identity.leader_epoch.get()) {
+            let identity = led_partition(context, key);
+            match identity
+                .as_ref()
+                .map(|identity| identity.leader_epoch.get())
+            {
                 Some(epoch) if epoch == hosted.leader_epoch => {}
                 // After a larger step, another broker may have led the partition in between.
                 Some(epoch) if epoch.0.checked_sub(1) == Some(hosted.leader_epoch.0) => {
@@ -127,7 +152,9 @@ impl Handler<MetadataChanged> for ShareHost {
                     return false;
                 }
             }
-            let settings = has_new_settings.then(|| context.settings(&key.group));
+            let settings = identity
+                .filter(|_| has_new_settings)
+                .map(|identity| context.settings(&identity));
             if let Some(settings) = settings.filter(|settings| *settings != hosted.settings) {
                 hosted.settings = settings;
                 hosted.actor.do_send(Reconfigure(settings));

@@ -169,7 +169,7 @@ async fn view(context: &ShareContext, identity: &Identity) -> Result<View, Reset
 
 async fn initial_start(context: &ShareContext, identity: &Identity) -> Result<Offset, ResetError> {
     let view = view(context, identity).await?;
-    match context.settings(&identity.key.group).offset_reset {
+    match context.settings(identity).offset_reset {
         ShareOffsetReset::Earliest => Ok(view.log_start_offset),
         _ if view.has_stale_high_watermark => Err(ResetError::NotReady),
         ShareOffsetReset::Latest => Ok(view.high_watermark),

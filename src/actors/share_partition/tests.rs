@@ -23,7 +23,7 @@ use milena_settings::keys;
 use milena_storage::disk::MemoryDisk;
 use milena_telemetry::share_metrics::ShareMetrics;
 use milena_wire::model::share::SharePartitionKey;
-use milena_wire::model::{BrokerId, LeaderEpoch, Offset};
+use milena_wire::model::{BrokerId, LeaderEpoch, Offset, Timestamp};
 use milena_wire::record::{
     BatchBuilder, ProduceRules, Scratch, TimestampType, TopicCompression, ValidBatch,
 };
@@ -124,6 +124,7 @@ impl ShareFixture {
                 ..RULES
             }),
             metrics: ShareMetrics::default(),
+            problems: Default::default(),
             on_panic: Arc::new(|_| {}),
         };
         let mut fixture = ShareFixture {
@@ -421,4 +422,53 @@ async fn a_dead_letter_that_the_topic_rejects_does_not_drop_the_others() {
     assert_eq!(fixture.partitions.read_all(LETTERS).await, expected);
     assert_eq!(fixture.metrics.dead_letters_dropped.get(), 1);
     assert_eq!(fixture.stored_start().await, Some(Offset(3)));
+}
+
+#[actix::test]
+async fn a_backoff_outlasts_the_idle_time_and_is_not_repeated_by_a_later_load() {
+    let mut fixture = ShareFixture::start(&["one"]).await;
+    fixture
+        .change(&[group_config("milena.share.retry.backoff.ms", "200000")])
+        .await;
+    fixture.fetch("a").ranges().await;
+    fixture.acknowledge("a", &[RELEASE]).await.unwrap();
+    tokio::time::sleep(Duration::from_secs(190)).await;
+    let waiting = fixture.metrics.waiting.of_group("g");
+    assert_eq!(
+        Vec::from_iter(waiting.values().map(|waiting| waiting.in_backoff)),
+        [1]
+    );
+    tokio::time::sleep(Duration::from_secs(100)).await;
+    assert_eq!(fixture.metrics.partitions.get(), 0);
+    assert!(fixture.metrics.waiting.of_group("g").is_empty());
+    assert_eq!(fixture.fetch("a").ranges().await, [(0, 1, 2)]);
+}
+
+#[actix::test]
+async fn each_record_of_a_batch_is_delivered_at_its_own_time() {
+    let mut fixture = ShareFixture::start(&[]).await;
+    let scheduled = MetadataRecord::Config {
+        resource: ConfigResource {
+            kind: ResourceKind::Topic,
+            name: "jobs".to_owned(),
+        },
+        key: "milena.share.scheduled".to_owned(),
+        value: Some("true".to_owned()),
+    };
+    fixture.change(&[scheduled]).await;
+    let clock = fixture.partitions.clock;
+    let times = [40_000, 0, 3_000].map(|delay_ms| Timestamp(clock.wall().0 + delay_ms));
+    let mut builder = BatchBuilder::new();
+    for time in times {
+        builder.append(time, None, None, &[]);
+    }
+    let batch = ValidBatch::from_builder(builder.build().unwrap(), &mut Scratch::new()).unwrap();
+    fixture.partitions.append(JOBS, batch).all().await;
+    fixture
+        .change(&[group_config("share.record.lock.duration.ms", "60000")])
+        .await;
+    for offset in [1, 2, 0] {
+        assert_eq!(fixture.fetch("a").ranges().await, [(offset, offset + 1, 1)]);
+        assert!(clock.wall() >= times[offset as usize]);
+    }
 }

@@ -150,6 +150,7 @@ impl GroupCommand<'_> {
         let has_hidden_topics = explained.is_ok_and(|it| it.has_hidden_topics());
         let lag = GroupLag::measure(
             admin,
+            id,
             &positions,
             self.arguments.lag_seconds,
             has_hidden_topics,

@@ -12,7 +12,9 @@ use crate::session::Session;
 use crate::table::NOTHING;
 use milena_client::lag::{Backlog, Estimate, LogBounds, NextRecord, OpenTransaction, Position};
 use milena_client::{Admin, ClientError};
+use milena_toolkit::time;
 use milena_wire::CollectTree as _;
+use milena_wire::model::share::Waiting;
 use milena_wire::model::{ErrorCode, Offset, Timestamp, TopicPartition};
 
 /// The maximum number of partitions or transactions that a note names.
@@ -25,6 +27,8 @@ struct PartitionLag {
     /// Whether the next record belongs to an open transaction.
     is_blocked: bool,
     is_share: bool,
+    /// The records of a share group that are not due yet. `backlog` does not count them.
+    waiting: Option<Waiting>,
 }
 
 /// The current lag of a group.
@@ -43,21 +47,29 @@ impl GroupLag {
     /// `has_hidden_topics`, the broker has omitted some of the positions.
     pub(super) async fn measure(
         admin: &Admin,
+        id: &str,
         positions: &Positions,
         has_ages: bool,
         has_hidden_topics: bool,
     ) -> Result<GroupLag, ClientError> {
-        let mut positions = positions
+        let mut positions: BTreeMap<_, _> = positions
             .iter()
             .map(|(tp, it)| (tp.clone(), it.0))
             .collect_tree();
+        let is_share = positions
+            .values()
+            .any(|position| matches!(position, Position::Share(_)));
+        let mut waiting = BTreeMap::new();
+        if is_share {
+            waiting = admin.waiting_records(id.to_owned()).await?;
+        }
         let is_partial = !add_other_partitions(admin, &mut positions).await || has_hidden_topics;
         let bounds = admin
             .log_bounds(positions.keys().cloned().collect_tree())
             .await?;
         let unread = positions.iter().filter_map(|(partition, position)| {
             let bounds = *bounds.get(partition)?;
-            let first = first_unread(*position, bounds);
+            let first = first_unread(*position, waiting.get(partition).copied(), bounds);
             (has_ages && first < bounds.end).then(|| (partition.clone(), (first, bounds)))
         });
         let next = admin.next_records(unread.collect_tree()).await?;
@@ -66,7 +78,13 @@ impl GroupLag {
             .into_iter()
             .map(|(partition, position)| {
                 let bounds = bounds.get(&partition).copied();
-                let lag = PartitionLag::new(position, bounds, next.get(&partition), now);
+                let lag = PartitionLag::new(
+                    position,
+                    waiting.get(&partition).copied(),
+                    bounds,
+                    next.get(&partition),
+                    now,
+                );
                 (partition, lag)
             })
             .collect_tree();
@@ -103,7 +121,7 @@ impl GroupLag {
                 Err(error) => return Err(error),
             }
         }
-        GroupLag::measure(admin, &positions, true, has_hidden_topics).await
+        GroupLag::measure(admin, id, &positions, true, has_hidden_topics).await
     }
 
     /// Describes the total, or returns `None` if the group has no partitions.
@@ -116,6 +134,27 @@ impl GroupLag {
             Some(_) => format!("{text}; the oldest is {} old", age_ms.describe_ms()),
             None => format!("{text}; the age of the oldest is unknown"),
         })
+    }
+
+    /// Describes the records that are not due yet, if there are any.
+    pub(crate) fn waiting_summary(&self) -> Option<String> {
+        let waiting = self.waiting().filter(|waiting| waiting.records() > 0)?;
+        let next = waiting
+            .next_due
+            .map(|due| format!("; the next is due at {}", time::format(due)));
+        Some(format!(
+            "{} in backoff and {} scheduled{}",
+            plural(waiting.in_backoff, "record"),
+            waiting.scheduled,
+            next.unwrap_or_default()
+        ))
+    }
+
+    fn waiting(&self) -> Option<Waiting> {
+        self.partitions
+            .values()
+            .filter_map(|lag| lag.waiting)
+            .reduce(Waiting::plus)
     }
 
     fn total(&self) -> Option<(Estimate, Estimate)> {
@@ -145,7 +184,9 @@ impl GroupLag {
         let is_share = self.partitions.values().any(|lag| lag.is_share);
         let unknown = self.select(|lag| (lag.backlog == Backlog::Unknown).then_some(0));
         let blocked = self.select(|lag| lag.is_blocked.then_some(0));
+        let full = self.select(|lag| lag.waiting?.is_full.then_some(0));
         let notes = [
+            full.map(|(names, _)| format!("so many records wait in {names} that later ones are held back; the limit is share.partition.max.record.locks")),
             uncommitted.map(|(names, count)| {
                 let records = plural(count, "record");
                 format!("no offset for {names}, where up to {records} may be unread")
@@ -203,6 +244,9 @@ impl GroupLag {
     /// Prints the notes to standard error, which leaves the output of Kafka's tools unchanged.
     pub(super) fn print_notes(&self, session: &Session, group: &str) {
         let group = milena_wire::model::shown(group);
+        if let Some(waiting) = self.waiting_summary() {
+            session.note(&format!("Group '{group}': the lag includes {waiting}"));
+        }
         for note in self.notes() {
             // A note can end with a command, so no period follows it.
             session.note(&format!("Warning: Group '{group}': {note}"));
@@ -224,6 +268,9 @@ impl GroupLag {
         if let Some(lag) = self.partitions.get(partition) {
             object["lagState"] = lag.state().into();
             object["unreadRecords"] = lag.backlog.records().value().into();
+            if let Some(waiting) = lag.waiting {
+                object["waiting"] = waiting_json(waiting);
+            }
             if self.has_ages {
                 object["lagSeconds"] = seconds(lag.age_ms).into();
             }
@@ -245,25 +292,31 @@ impl GroupLag {
                 "transactionalId": open.transactional_id,
             })
         });
-        json!({
+        let mut object = json!({
             "records": records.value(),
             "isExact": records.is_exact(),
             "seconds": seconds(age_ms),
             "blockedBy": transactions.collect::<Value>(),
             "warnings": self.notes(),
-        })
+        });
+        if let Some(waiting) = self.waiting() {
+            object["waiting"] = waiting_json(waiting);
+        }
+        object
     }
 }
 
 impl PartitionLag {
     fn new(
         position: Position,
+        waiting: Option<Waiting>,
         bounds: Option<LogBounds>,
         next: Option<&NextRecord>,
         now: Timestamp,
     ) -> PartitionLag {
-        let backlog = position.backlog(bounds);
-        let first = |bounds| next.map_or(first_unread(position, bounds), |next| next.offset);
+        let backlog = position.backlog(bounds).without(waiting);
+        let first =
+            |bounds| next.map_or(first_unread(position, waiting, bounds), |next| next.offset);
         let has_only_markers = next
             .zip(bounds)
             .is_some_and(|(it, log)| it.offset >= log.end);
@@ -276,6 +329,7 @@ impl PartitionLag {
             },
             is_blocked: bounds.is_some_and(|bounds| bounds.blocks(first(bounds))),
             is_share: matches!(position, Position::Share(_)),
+            waiting,
         }
     }
 
@@ -311,8 +365,22 @@ async fn add_other_partitions(
     topics.values().all(Result::is_ok)
 }
 
-fn first_unread(position: Position, bounds: LogBounds) -> Offset {
-    position.offset().unwrap_or(bounds.start).max(bounds.start)
+fn first_unread(position: Position, waiting: Option<Waiting>, bounds: LogBounds) -> Offset {
+    let ready = waiting.map(|waiting| waiting.first_ready);
+    position
+        .offset()
+        .max(ready)
+        .unwrap_or(bounds.start)
+        .max(bounds.start)
+}
+
+fn waiting_json(waiting: Waiting) -> Value {
+    json!({
+        "inBackoff": waiting.in_backoff,
+        "scheduled": waiting.scheduled,
+        "nextDue": waiting.next_due.map(|due| due.0),
+        "isLimitReached": waiting.is_full,
+    })
 }
 
 fn seconds(ms: Estimate) -> Option<f64> {

@@ -229,7 +229,7 @@ impl<'a> Import<'a> {
         {
             self.warn_about_partition(key, index, line).await?;
         }
-        if self.arguments.new_timestamps {
+        if self.arguments.new_timestamps || self.arguments.delay.is_some() {
             record.clear_timestamp();
         }
         if let Some(time) = record.timestamp().filter(|_| !self.has_warned.get())

@@ -1,21 +1,25 @@
 //! The client side of Milena's own status request, which serves `milena cluster health`, the
 //! commands for stray directories and the dry run of an unclean election.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
+use tokio::time::timeout;
 
 use super::call::Call;
 use super::{Admin, Each, node_request};
 use crate::ClientError;
 use crate::cluster::Purpose;
 use milena_net::connector::{Connector, NODE_STATUS};
+use milena_wire::CollectTree as _;
 use milena_wire::model::election::ElectionPlans;
 use milena_wire::model::health::{
     AccessAnswer, AccessQuestion, ClusterHealth, NodeVersions, ScrubStatus, StatusRequest,
-    StrayDirectory,
+    StrayDirectory, WaitingRecords,
 };
-use milena_wire::model::{BrokerId, ErrorCode};
+use milena_wire::model::share::Waiting;
+use milena_wire::model::{BrokerId, ErrorCode, TopicPartition};
 use milena_wire::release;
 
 /// The timeout for one broker's health check, which in turn waits for the other nodes.
@@ -172,6 +176,30 @@ impl Admin {
                 async { status.await.map_err(unknown_request) }
             };
             Ok(call.each(brokers.unwrap_or(live), scrub).await)
+        })
+    }
+
+    /// Returns the records of a share group that are not due yet. A partition is missing if it has no
+    /// delays, if no member reads it, or if its leader does not report them in time.
+    #[doc(hidden)]
+    pub fn waiting_records(
+        &self,
+        group: String,
+    ) -> impl Future<Output = Result<BTreeMap<TopicPartition, Waiting>, ClientError>> {
+        self.call(async move |call: Call| {
+            let ask = |call, broker| {
+                let request = StatusRequest::WaitingRecords(group.clone());
+                let answer = timeout(
+                    VERSIONS_TIMEOUT,
+                    send_to::<WaitingRecords>(call, broker, request),
+                );
+                async { answer.await.unwrap_or(Ok(Vec::new())) }
+            };
+            let answers = call.each(call.brokers().await?, ask).await.into_values();
+            let entries = answers.flatten().flatten();
+            Ok(entries
+                .map(|(topic, index, waiting)| (TopicPartition::new(topic, index), waiting))
+                .collect_tree())
         })
     }
 

@@ -675,7 +675,10 @@ fn the_tables_have_as_many_keys_as_a_kafka_4_4_broker_describes() {
             .iter()
             .filter(|key| !ours(key.name))
             .count(),
-        keys::group_table().iter().count(),
+        keys::group_table()
+            .iter()
+            .filter(|key| !ours(key.name))
+            .count(),
     );
     assert_eq!(counts, (350, 37, 21));
 }

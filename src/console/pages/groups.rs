@@ -121,7 +121,7 @@ async fn consumer_detail(cx: &Context, group: &ConsumerGroupDescription) -> Resu
         .iter()
         .map(|partition| {
             let position = Position::Committed(committed.get(*partition).copied().map(Offset));
-            sample.update(partition, position, bounds.get(*partition).copied())
+            sample.update(partition, position.backlog(bounds.get(*partition).copied()))
         })
         .collect();
     let number = |number: Option<i64>| html! { td.number { (number.map_or("–".to_owned(), format::count)) } };

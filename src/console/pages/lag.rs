@@ -11,7 +11,7 @@ use crate::context::Context;
 use crate::format;
 use crate::params::link;
 use crate::widgets::{self, Tone, badge, stat};
-use milena_client::lag::{Estimate, Lag, LogBounds, OpenTransaction, Position, Verdict};
+use milena_client::lag::{Backlog, Estimate, Lag, LogBounds, OpenTransaction, Verdict};
 use milena_wire::CollectTree as _;
 use milena_wire::model::{TopicPartition, shown};
 
@@ -219,13 +219,7 @@ impl Sample {
     }
 
     /// Returns the current lag on a partition, with the age and the verdict of the sample.
-    pub(super) fn update(
-        &self,
-        partition: &TopicPartition,
-        position: Position,
-        bounds: Option<LogBounds>,
-    ) -> Lag {
-        let backlog = position.backlog(bounds);
+    pub(super) fn update(&self, partition: &TopicPartition, backlog: Backlog) -> Lag {
         let records = backlog.records();
         let sampled = self.partitions.get(partition);
         let age_ms = match records.value() {

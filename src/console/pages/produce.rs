@@ -2,12 +2,14 @@
 //!
 //! Invariant: an unedited copy has the same key, value and headers, byte for byte.
 
+use std::time::Duration;
+
 use maud::{Markup, html};
 
 use super::record;
 use super::topics::{available, partition_options, subpage, url};
 use crate::context::Context;
-use crate::error::{PageError, Result};
+use crate::error::{PageError, Result, single};
 use crate::layout::Page;
 use crate::params::link;
 use crate::range_reader::log_ranges;
@@ -16,9 +18,14 @@ use crate::scan::{Direction, PAGE_RECORDS};
 use crate::widgets::{self, field};
 use crate::{REQUEST_BYTES_MAX, record_text, registry, scan};
 use milena_client::record_json::{self, Header};
-use milena_client::{Destination, KeyHash, ProducerRecord, TopicDescription};
+use milena_client::{
+    ConfigEntry, ConfigResource, ConfigResourceType, Destination, KeyHash, ProducerRecord,
+    TopicDescription,
+};
 use milena_security::acl::{AclOperation, ResourceType};
-use milena_wire::model::is_hidden;
+use milena_toolkit::schedule;
+use milena_toolkit::time::parse_duration;
+use milena_wire::model::{Timestamp, is_hidden};
 use milena_wire::record::ConsumerRecord;
 use milena_wire::record::schema_id::Part;
 
@@ -198,6 +205,9 @@ pub(crate) async fn form(cx: &Context) -> Result<Page> {
             (field(cx, "headers", "Headers").initial(&headers.1).hint("Optional. One name=value per line, or JSON as in the export.").text_area(3))
             (field(cx, "header-format", "Header format").initial(headers.0).select([("", "Lines"), ("json", "JSON")]))
         }
+        @if can_delay(cx, origin.as_ref().unwrap_or(&topic)).await {
+            (field(cx, "delay", "Delay").example("15m").hint("Optional. Share groups receive the record only after this time.").input("text"))
+        }
     };
     let form = widgets::form(&fields, "Produce", &url(cx, "/topic/records"));
     Ok(subpage(
@@ -209,6 +219,22 @@ pub(crate) async fn form(cx: &Context) -> Result<Page> {
         },
         form,
     ))
+}
+
+async fn config_of(cx: &Context, topic: &str) -> Result<Vec<ConfigEntry>> {
+    let resource = ConfigResource::new(ConfigResourceType::Topic, topic);
+    single(cx.admin()?.describe_configs(vec![resource]).await?)
+}
+
+async fn due_time(cx: &Context, topic: &str) -> Result<Timestamp> {
+    let delay = parse_duration(cx.params.get("delay")).map_err(PageError::from_input)?;
+    schedule::check_delay(&config_of(cx, topic).await?, delay).map_err(PageError::from_input)?;
+    Ok(schedule::after(cx.now(), delay))
+}
+
+async fn can_delay(cx: &Context, topic: &TopicDescription) -> bool {
+    let config = config_of(cx, &topic.name).await;
+    config.is_ok_and(|config| schedule::check_delay(&config, Duration::ZERO).is_ok())
 }
 
 fn destination_fields(cx: &Context, topic: &TopicDescription, partition: &str) -> Markup {
@@ -346,6 +372,9 @@ pub(crate) async fn send(cx: &Context) -> Result<String> {
     let mut record = ProducerRecord::new(value).key(key);
     for (name, value) in &headers {
         record = record.header(name, value.as_deref());
+    }
+    if cx.params.has("delay") {
+        record = record.timestamp(due_time(cx, &topic).await?);
     }
     let destination = match partition {
         Some(index)

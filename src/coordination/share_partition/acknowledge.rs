@@ -4,6 +4,7 @@
 
 use std::ops::Range;
 
+use super::delays::{Wait, earlier};
 use super::window::State;
 use super::{DeadLetterCause, SharePartition, WriteNumber, give_up, release};
 use milena_wire::model::{Moment, Offset};
@@ -112,7 +113,7 @@ impl SharePartition {
         for (offsets, kind) in &acknowledgements.0 {
             match kind {
                 AcknowledgeType::Renew => self.renew(offsets.clone(), now),
-                _ => self.complete(member, offsets.clone(), *kind),
+                _ => self.complete(member, offsets.clone(), *kind, now),
             }
         }
         self.window.compact();
@@ -160,7 +161,13 @@ impl SharePartition {
     }
 
     /// Ends the member's locks within `offsets`.
-    fn complete(&mut self, member: &str, offsets: Range<Offset>, kind: AcknowledgeType) {
+    fn complete(
+        &mut self,
+        member: &str,
+        offsets: Range<Offset>,
+        kind: AcknowledgeType,
+        now: Moment,
+    ) {
         self.window.update(offsets, |records, status| {
             if !status.is_held_by(member) {
                 return;
@@ -173,7 +180,8 @@ impl SharePartition {
                 }
                 AcknowledgeType::Release => {
                     self.counts.released += records;
-                    release(&self.config, status, records, &mut self.counts);
+                    release(&self.config, status, records, Some(now), &mut self.counts);
+                    self.next_timeout = earlier(self.next_timeout, status.wait.map(Wait::end));
                 }
                 AcknowledgeType::Reject => {
                     self.counts.rejected += records;

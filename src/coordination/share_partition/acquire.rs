@@ -30,12 +30,14 @@ pub struct AcquireRequest {
     pub range_size: i64,
 }
 
-/// A batch in the log.
+/// A batch in the log, or a part of one whose records are due at about the same time.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogBatch {
     pub offsets: Range<Offset>,
     /// `false` for a transaction marker, an empty batch, or an aborted batch under `read_committed`.
     pub is_deliverable: bool,
+    /// When its first record is due, if none is due yet.
+    pub due: Option<Moment>,
 }
 
 /// The records that have been selected for a delivery so far.
@@ -46,7 +48,7 @@ struct Selection {
     remaining: i64,
     /// Whether `remaining` also applies within a batch.
     is_exact: bool,
-    /// The number of records that may still enter the window.
+    /// The number of records that may still have their first delivery.
     room: i64,
     /// The previous delivery count of the selected records, if they are suspected poison records.
     suspects: Option<i16>,
@@ -56,6 +58,9 @@ impl Selection {
     /// Selects available records. `portion` is the size limit of a delivery of suspected poison
     /// records, which contains no others. Returns whether further records may be selected.
     fn add(&mut self, offsets: Range<Offset>, status: &Status, portion: Option<i64>) -> bool {
+        if status.is_new() && self.room <= 0 {
+            return true;
+        }
         let suspects = portion.map(|_| status.delivery_count);
         if let (true, Some(portion)) = (self.ranges.is_empty(), portion) {
             self.suspects = suspects;
@@ -65,12 +70,13 @@ impl Selection {
         if self.suspects != suspects {
             return false;
         }
-        let records = if self.is_exact {
-            count(&offsets).min(self.remaining)
-        } else {
-            count(&offsets)
-        };
+        let mut records = count(&offsets);
+        if self.is_exact {
+            let room = if status.is_new() { self.room } else { i64::MAX };
+            records = records.min(self.remaining).min(room);
+        }
         self.remaining -= records;
+        self.room -= if status.is_new() { records } else { 0 };
         let range = AcquiredRange {
             first_offset: offsets.start,
             end_offset: offsets.start + records,
@@ -97,10 +103,16 @@ impl SharePartition {
         if !self.is_delivering() {
             return None;
         }
-        let spans = self.window.spans();
-        match spans.iter().find(|span| span.status.is_acquirable()) {
+        let has_room = self.room() > 0;
+        let is_next = |status: &Status| status.is_acquirable() && (has_room || !status.is_new());
+        match self
+            .window
+            .spans()
+            .iter()
+            .find(|span| is_next(&span.status))
+        {
             Some(span) => Some(span.offsets.start),
-            None => (self.room() > 0).then(|| self.window.end()),
+            None => (has_room && self.may_extend()).then(|| self.window.end()),
         }
     }
 
@@ -108,21 +120,31 @@ impl SharePartition {
         self.checkpoint.is_some() && !self.has_failed_write
     }
 
-    /// Returns the number of records that may enter the window.
+    /// Returns the number of records that may have their first delivery.
     ///
     /// Kafka limits the width of the window, so one slow record stops its partition. Here the limit
-    /// applies to the unfinished records and to the number of spans, which bounds the state as well.
-    fn room(&self) -> i64 {
+    /// applies to the delivered but unfinished records, and to the number of spans, which bounds the
+    /// state as well.
+    pub(super) fn room(&self) -> i64 {
         let spans = self.window.spans();
-        let unfinished: i64 = spans
-            .iter()
-            .filter(|span| !span.status.is_finished())
-            .map(|span| count(&span.offsets))
-            .sum();
-        if spans.len() as i64 >= self.config.record_locks_max {
+        // Deliveries split the spans of scheduled records. Those at the start leave nothing behind.
+        if self.has_spans_for(3) && !spans[0].status.is_acquirable() {
             return 0;
         }
-        self.config.record_locks_max - unfinished
+        let in_flight = spans
+            .iter()
+            .filter(|span| !span.status.is_finished() && !span.status.is_new());
+        self.config.record_locks_max - in_flight.map(|span| count(&span.offsets)).sum::<i64>()
+    }
+
+    /// Whether further records may enter the window.
+    pub(super) fn may_extend(&self) -> bool {
+        !self.has_spans_for(1)
+    }
+
+    /// Whether the number of spans has reached this multiple of the lock limit.
+    pub(super) fn has_spans_for(&self, limits: i64) -> bool {
+        self.window.spans().len() as i64 >= limits * self.config.record_locks_max
     }
 
     /// Acquires records for a member. `batches` are the batches of the log from `from` on, which
@@ -151,13 +173,17 @@ impl SharePartition {
         for batch in batches {
             let start = position.max(batch.offsets.start);
             let end = start.max(batch.offsets.end);
-            if !batch.is_deliverable {
-                self.archive_available(position..end);
-            } else {
-                self.archive_available(position..start);
-                if !self.select(start..end, &mut selection) {
-                    break;
+            self.pass_over(position..if batch.is_deliverable { start } else { end });
+            let may_continue = match batch.due {
+                _ if !batch.is_deliverable || start == end => true,
+                // A long wait ahead is not worth decoding. The next read starts after it.
+                Some(due) => {
+                    self.defer(start..end, due, now) && self.waiting_from(end) < request.records_max
                 }
+                None => self.select(start..end, &mut selection),
+            };
+            if !may_continue {
+                break;
             }
             position = end;
             if selection.remaining <= 0 || selection.room <= 0 && position >= self.window.end() {
@@ -169,15 +195,23 @@ impl SharePartition {
         selection.ranges
     }
 
+    /// Returns the number of records from `offset` on that share its wait.
+    fn waiting_from(&self, offset: Offset) -> i64 {
+        let span = self
+            .window
+            .span_at(offset)
+            .filter(|span| span.status.wait.is_some());
+        span.map_or(0, |span| span.offsets.end - offset)
+    }
+
     /// Selects the available records of one batch. Returns whether further ones may be selected.
     fn select(&mut self, offsets: Range<Offset>, selection: &mut Selection) -> bool {
         let mut new = offsets.end - self.window.end();
-        if new > 0 && selection.room > 0 && selection.suspects.is_none() {
+        if new > 0 && selection.room > 0 && selection.suspects.is_none() && self.may_extend() {
             if selection.is_exact {
                 new = new.min(selection.room).min(selection.remaining);
             }
             self.window.extend_to(self.window.end() + new, Status::NEW);
-            selection.room -= new;
         }
         let is_complete = offsets.end <= self.window.end();
         let may_continue = self

@@ -1,5 +1,6 @@
 //! Scenarios of one share-partition. Ranges are written as (first offset, end offset, count).
 
+mod delays;
 mod random;
 
 use std::iter::once;
@@ -17,6 +18,8 @@ pub(super) const CONFIG: DeliveryConfig = DeliveryConfig {
     record_locks_max: 100,
     allows_renewal: true,
     has_dead_letter_topic: false,
+    backoff: Backoff::NONE,
+    is_scheduled: false,
 };
 
 /// A share-partition over an endless log of batches with ten records.
@@ -103,6 +106,7 @@ fn log_batch(offsets: Range<i64>, is_deliverable: bool) -> LogBatch {
     LogBatch {
         offsets: Offset(offsets.start)..Offset(offsets.end),
         is_deliverable,
+        due: None,
     }
 }
 

@@ -7,6 +7,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::DeadLetterCause;
+use super::delays::Wait;
 use milena_wire::model::share::DeliveryState;
 use milena_wire::model::{Moment, Offset};
 
@@ -52,6 +53,8 @@ pub(super) struct Status {
     /// The number of records in the record's first delivery; 0 before it and once it is finished.
     pub(super) first_delivery_size: i64,
     pub(super) durability: Durability,
+    /// Only an available record can wait.
+    pub(super) wait: Option<Wait>,
 }
 
 impl Status {
@@ -61,7 +64,13 @@ impl Status {
         delivery_count: 0,
         first_delivery_size: 0,
         durability: Durability::Stored,
+        wait: None,
     };
+
+    /// Whether the record is waiting for its first delivery.
+    pub(super) fn is_new(&self) -> bool {
+        self.state == State::Available && self.delivery_count == 0
+    }
 
     /// Whether the record is acknowledged or archived.
     pub(super) fn is_finished(&self) -> bool {
@@ -72,7 +81,9 @@ impl Status {
     /// is stored. Otherwise a delayed write could carry a higher count than a later acceptance,
     /// and the coordinator would let it win.
     pub(super) fn is_acquirable(&self) -> bool {
-        self.state == State::Available && self.durability == Durability::Stored
+        self.state == State::Available
+            && self.durability == Durability::Stored
+            && self.wait.is_none()
     }
 
     /// Whether `member` holds the record's lock.
@@ -84,6 +95,7 @@ impl Status {
     pub(super) fn change_to(&mut self, state: State) {
         self.state = state;
         self.durability = Durability::Changed;
+        self.wait = None;
         if self.is_finished() {
             self.first_delivery_size = 0;
         }
@@ -133,6 +145,12 @@ impl Window {
         &self.spans
     }
 
+    /// Returns the span that contains `offset`.
+    pub(super) fn span_at(&self, offset: Offset) -> Option<&Span> {
+        let span = self.spans.get(self.index_of(offset));
+        span.filter(|span| span.offsets.contains(&offset))
+    }
+
     /// Iterates over all statuses, each with its number of records.
     pub(super) fn statuses_mut(&mut self) -> impl Iterator<Item = (i64, &mut Status)> {
         self.spans
@@ -180,6 +198,19 @@ impl Window {
         let end = self.split_at(offsets.end);
         for span in &mut self.spans[first..end] {
             change(count(&span.offsets), &mut span.status);
+        }
+    }
+
+    /// Merges the spans at both ends of `offsets` with their equal neighbours.
+    pub(super) fn merge_around(&mut self, offsets: &Range<Offset>) {
+        for boundary in [offsets.start, offsets.end] {
+            let index = self.index_of(boundary);
+            if let Some([previous, next]) = self.spans.get_mut(index.saturating_sub(1)..=index)
+                && previous.status == next.status
+            {
+                previous.offsets.end = next.offsets.end;
+                self.spans.remove(index);
+            }
         }
     }
 

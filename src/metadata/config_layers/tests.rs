@@ -117,6 +117,19 @@ fn defaults_are_kafkas() {
 }
 
 #[test]
+fn a_scheduled_topic_inherits_neither_compaction_nor_the_append_time() {
+    let tables = tables(&[
+        ("log.cleanup.policy", "compact"),
+        ("log.message.timestamp.type", "LogAppendTime"),
+    ]);
+    let image = image(&[(Topic, "t", "milena.share.scheduled", "true")]);
+    for (topic, inherits) in [("t", false), ("other", true)] {
+        let settings = TopicSettings::resolve(&image, &tables, BrokerId(1), topic);
+        assert_eq!([settings.compacts, settings.log_append_time], [inherits; 2]);
+    }
+}
+
+#[test]
 fn every_topic_key_reaches_its_setting() {
     let other = |key: &str, default: &str| -> String {
         match (key, default) {
@@ -139,6 +152,7 @@ fn every_topic_key_reaches_its_setting() {
             crate::controller::PENDING_FACTOR,
             crate::internal_topics::REGISTRY_OWNS,
             crate::topic_policy::PROTECTION,
+            "milena.share.scheduled",
         ]
         .contains(&name)
     };

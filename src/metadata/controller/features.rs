@@ -17,6 +17,7 @@ use crate::mirrors::MirrorsImage;
 use crate::operations_image::OperationsImage;
 use crate::records::MetadataRecord;
 use crate::refusal::Refusal;
+use crate::share_settings::{DELAYS_LEVEL, are_delays_in_use};
 use milena_wire::model::{mirror, operations};
 
 pub const METADATA_VERSION: &str = "metadata.version";
@@ -209,6 +210,8 @@ impl Planner<'_, '_> {
                 "The cluster has ACLs, credentials, quotas or delegation tokens, which nodes at that level cannot read."
             } else if loses(RULES_LEVEL) && access_rules::are_in_use(self.image()) {
                 "The cluster has groups, ACLs for address ranges, a topic policy or protected topics, which nodes at that level ignore."
+            } else if loses(DELAYS_LEVEL) && are_delays_in_use(self.image()) {
+                "The cluster has share groups with a backoff or topics with a schedule, which nodes at that level ignore."
             } else {
                 return None;
             },

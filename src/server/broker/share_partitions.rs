@@ -63,6 +63,7 @@ impl ShareHosts {
                 produce_rules(settings, limits.decompressed_bytes_max, true, now)
             }),
             metrics: metrics.shares.clone(),
+            problems: metrics.problems.clone(),
             on_panic: Arc::new(move |_| metrics.actor_panicked("share-partition")),
         };
         let start = |place: &Placement| {

@@ -20,7 +20,7 @@ use super::lag::selection::Selection;
 use super::lag::tracker::{self, GroupCommits, Logs, Tracker};
 use super::lag::{LagReport, SEARCHES_MAX};
 use super::reports::{ClusterReports, Query, Report, Reporter};
-use milena_actors::groups::commits::{GroupOffsets, ReadCommits};
+use milena_actors::groups::commits::{GroupOffsets, Progress, ReadCommits};
 use milena_actors::groups::router::GroupRouter;
 use milena_actors::runtime::clock::Clock;
 use milena_actors::runtime::gather::gather;
@@ -96,7 +96,7 @@ impl LagMonitor {
         if loaded < shards.len() {
             shards.clear();
         }
-        let logs = self.logs(&groups).await;
+        let logs = self.logs(&mut groups).await;
         let mut groups = self.select(groups, &logs).await;
         if self.tracker.suspects_deletion(&groups, &logs) {
             // An application may have committed and then deleted its records since the first read,
@@ -155,7 +155,8 @@ impl LagMonitor {
     }
 
     /// Returns the state of the groups' partitions, without those whose leader does not respond.
-    async fn logs(&self, groups: &[GroupOffsets]) -> Logs {
+    /// Adds the waiting records to the progress of share groups.
+    async fn logs(&self, groups: &mut [GroupOffsets]) -> Logs {
         let topics: BTreeMap<_, _> = groups.iter().flat_map(|it| &it.topics).collect_tree();
         let targets = topics.into_iter().flat_map(|(topic, (size, _))| {
             (0..).take(*size).map(|partition| Target {
@@ -164,11 +165,28 @@ impl LagMonitor {
                 offset: Offset::NONE,
             })
         });
-        let responses = self.query(targets.collect(), Query::Logs, |report| report.logs);
+        let responses = self.query(targets.collect(), Query::Logs, |report| {
+            let waiting = report
+                .waiting
+                .into_iter()
+                .chain(std::iter::repeat(Vec::new()));
+            let logs = report.logs.into_iter().zip(waiting);
+            logs.map(|(log, waiting)| Some((log?, waiting))).collect()
+        });
         let Responses {
             results,
             unsupported,
         } = responses.await;
+        for group in groups {
+            for (name, progress) in &mut group.offsets {
+                if let Progress::Shared { waiting, .. } = progress
+                    && let Some(Some((_, by_group))) = results.get(&Target::new(name, Offset::NONE))
+                {
+                    let own = by_group.iter().find(|(id, _)| *id == group.group);
+                    *waiting = own.map(|(_, waiting)| *waiting);
+                }
+            }
+        }
         let image = self.view.image.load_full();
         let ends = self.ends.find(&self.view, &image, unsupported).await;
         let of_older_releases = ends
@@ -176,7 +194,7 @@ impl LagMonitor {
             .map(|(name, end)| (name, LogState::ending_at(end)));
         results
             .into_iter()
-            .filter_map(|(target, state)| Some((target.name(), state?)))
+            .filter_map(|(target, state)| Some((target.name(), state?.0)))
             .chain(of_older_releases)
             .collect_tree()
     }

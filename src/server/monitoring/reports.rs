@@ -45,6 +45,7 @@ use milena_telemetry::topic_metrics::TopicCount;
 use milena_wire::CollectTree as _;
 use milena_wire::model::health::StatusRequest;
 use milena_wire::model::mirror::{MirrorResponse, Operation};
+use milena_wire::model::share::Waiting;
 use milena_wire::model::{BrokerId, CONSUMER_OFFSETS, ErrorCode, Offset, TopicPartition};
 
 /// The timeout for the report of one broker.
@@ -72,7 +73,7 @@ pub(crate) enum Query {
     SpaceNeeded,
     /// Fills only the time in `status`, which needs no disk.
     Time,
-    /// Fills `logs`, in the order of the targets.
+    /// Fills `logs` and `waiting`, in the order of the targets.
     Logs(Vec<Target>),
     /// Fills `next_records`, in the order of the targets.
     NextRecords(Vec<Target>),
@@ -98,6 +99,9 @@ pub(crate) struct Report {
     pub(crate) is_unsupported: bool,
     pub(super) group: Option<GroupLag>,
     pub(super) logs: Vec<Option<LogState>>,
+    /// The waiting records of each share group. Earlier releases send none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) waiting: Vec<Vec<(Arc<str>, Waiting)>>,
     pub(super) next_records: Vec<Option<NextRecord>>,
     pub(super) end_offsets: Vec<(i32, i64)>,
     /// The partitions of `__consumer_offsets` whose groups were measured.
@@ -222,7 +226,12 @@ impl Reporter {
             }
             Query::Time => report.status.time = Some(view.clock.wall()),
             Query::Logs(targets) => {
-                report.logs = targets.iter().map(|it| probe::log(&view, it)).collect()
+                for target in &targets {
+                    report.logs.push(probe::log(&view, target));
+                    report
+                        .waiting
+                        .push(self.metrics.shares.waiting.of_partition(&target.name()));
+                }
             }
             Query::NextRecords(targets) => {
                 report.next_records = probe::next_records(&view, &targets).await;

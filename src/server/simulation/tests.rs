@@ -58,6 +58,7 @@ mod scale;
 mod scenario;
 mod seeds;
 mod share_changes;
+mod share_delays;
 mod share_requests;
 mod share_restarts;
 mod share_state;

@@ -2,8 +2,8 @@
 //!
 //! Invariant: a group key with a broker default names that broker key as its synonym.
 
-use super::entry::{boolean, int, list, string};
-use crate::config_key::ConfigKey;
+use super::entry::{boolean, int, list, string, unset};
+use crate::config_key::{ConfigKey, ConfigType};
 
 /// Per-group keys.
 pub(super) const KEYS: &[ConfigKey] = &[
@@ -23,6 +23,14 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .doc("Whether the dead-letter topic receives a copy of the record, or only the details of the failure."),
     string("errors.deadletterqueue.topic.name", "")
         .doc("The dead-letter topic for records that a share group could not deliver; empty means none."),
+    unset("milena.share.retry.backoff.max.ms", ConfigType::Int)
+        .at_least(1)
+        .doc("The longest delay before a redelivery, in milliseconds. If it is not set, it is 300000, or `milena.share.retry.backoff.ms` if that is longer. DescribeConfigs returns this key only if it is set.")
+        .deviates("Kafka does not have this key."),
+    unset("milena.share.retry.backoff.ms", ConfigType::Int)
+        .at_least(0)
+        .doc("The delay before a share group receives a released or timed-out record again, in milliseconds. It doubles with each further delivery. DescribeConfigs returns this key only if it is set.")
+        .deviates("Kafka does not have this key."),
     int("share.assignment.interval.ms", "1000")
         .at_least(0)
         .synonym("group.share.assignment.interval.ms")

@@ -88,6 +88,9 @@ pub(super) const KEYS: &[ConfigKey] = &[
     unset("milena.deletion.protection", ConfigType::Boolean)
         .doc("Whether DeleteTopics and DeleteRecords are refused for this topic. Retention and compaction continue. DescribeConfigs returns this key only if it is set.")
         .deviates("Kafka does not have this key."),
+    unset("milena.share.scheduled", ConfigType::Boolean)
+        .doc("Whether share groups receive no record before its timestamp. `message.timestamp.after.max.ms` limits the delay. DescribeConfigs returns this key only if it is set.")
+        .deviates("Kafka does not have this key."),
     list("leader.replication.throttled.replicas", "")
         .doc("The replicas to which `leader.replication.throttled.rate` applies: `partition:broker`, comma-separated, or `*` for all."),
     long("local.retention.bytes", "-2")

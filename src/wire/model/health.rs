@@ -39,6 +39,8 @@ pub enum StatusRequest {
     ScrubStatus,
     /// Returns the [`AccessAnswer`].
     ExplainAccess(AccessQuestion),
+    /// Returns the [`WaitingRecords`] of a share group, on the partitions that the broker leads.
+    WaitingRecords(String),
 }
 
 /// The progress of the scrub that an operator has last requested from a broker.
@@ -52,6 +54,9 @@ pub struct ScrubStatus {
     /// What is damaged or could not be verified. The list is limited.
     pub findings: Vec<String>,
 }
+
+/// The records that wait in each topic and partition.
+pub type WaitingRecords = Vec<(String, i32, super::share::Waiting)>;
 
 /// The version of each broker and controller, or `None` for one that has not responded.
 pub type NodeVersions = BTreeMap<BrokerId, Option<String>>;

@@ -6,7 +6,9 @@
 use std::fmt;
 use std::sync::Arc;
 
-use super::{ErrorCode, LeaderEpoch, Offset, TopicId, shown};
+use serde::{Deserialize, Serialize};
+
+use super::{ErrorCode, LeaderEpoch, Offset, Timestamp, TopicId, shown};
 
 /// Identifies a share-partition.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -167,6 +169,39 @@ impl ShareStateError {
     pub const fn code(self) -> ErrorCode {
         match self {
             ShareStateError::Rejected(code) | ShareStateError::Unknown(code) => code,
+        }
+    }
+}
+
+/// The records of a share-partition that its leader holds back until they are due.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Waiting {
+    /// The number of records that wait after a failed delivery.
+    pub in_backoff: i64,
+    /// The number of records that wait for their timestamp.
+    pub scheduled: i64,
+    pub next_due: Option<Timestamp>,
+    /// The lowest offset that can hold an unfinished record which does not wait.
+    pub first_ready: Offset,
+    /// Whether the limit is reached, so that later records are held back even if they are due.
+    pub is_full: bool,
+}
+
+impl Waiting {
+    pub fn records(&self) -> i64 {
+        self.in_backoff.saturating_add(self.scheduled)
+    }
+
+    /// Sums two partitions. The offset of the result has no meaning.
+    #[must_use]
+    pub fn plus(self, other: Waiting) -> Waiting {
+        Waiting {
+            in_backoff: self.in_backoff.saturating_add(other.in_backoff),
+            scheduled: self.scheduled.saturating_add(other.scheduled),
+            next_due: self.next_due.into_iter().chain(other.next_due).min(),
+            is_full: self.is_full || other.is_full,
+            ..self
         }
     }
 }

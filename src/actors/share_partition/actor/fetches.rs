@@ -1,8 +1,10 @@
 //! Serves the fetches of a share-partition, in arrival order and with one read at a time.
 //!
-//! Only batch headers are read here; the connection sends the records from their file. Invariant:
-//! a waiting fetch is served as soon as an append, a release or an expired lock provides records.
+//! Except for scheduled records, only batch headers are read here; the connection sends the records
+//! from their file. Invariant: a waiting fetch is served as soon as an append, a release, an expired
+//! lock or the end of a wait provides records.
 
+use std::cell::Cell;
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::rc::Rc;
@@ -11,6 +13,7 @@ use std::sync::Arc;
 use actix::prelude::*;
 
 use super::SharePartitionActor;
+use super::schedule::Schedule;
 use crate::share_partition::log_reads::{self, Batches, Found, LogRead};
 use crate::share_partition::messages::{Delivery, Fetch, ShareFailure};
 use milena_coordination::share_partition::LogBatch;
@@ -185,8 +188,17 @@ impl SharePartitionActor {
             return Ok(None);
         }
         let mut scan = Scan::default();
-        let now = self.context.parts.clock.now();
-        let acquired = partition.acquire(&fetch.request, from, scan.batches(&batches), now);
+        let clock = self.context.parts.clock;
+        let now = clock.now();
+        let schedule = self.settings.delivery.is_scheduled.then(|| Schedule {
+            name: &self.identity.name,
+            from,
+            wall: clock.wall(),
+            now,
+            decoded_bytes: Cell::new(0),
+        });
+        let found = scan.batches(&batches, schedule.as_ref());
+        let acquired = partition.acquire(&fetch.request, from, found, now);
         self.fetches.record_bytes = scan.record_bytes().unwrap_or(self.fetches.record_bytes);
         if !acquired.is_empty() {
             return Ok(Some(Delivery {
@@ -217,18 +229,40 @@ struct Scan {
 
 impl Scan {
     /// Iterates over the batches, reading their headers on demand.
-    fn batches(&mut self, batches: &Batches) -> impl Iterator<Item = LogBatch> {
+    fn batches(
+        &mut self,
+        batches: &Batches,
+        schedule: Option<&Schedule<'_>>,
+    ) -> impl Iterator<Item = LogBatch> {
         let aborted = batches.aborted.iter();
-        let aborted = aborted.map(|it| (it.producer_id, it.first_offset));
+        let aborted =
+            aborted.map(|transaction| (transaction.producer_id, transaction.first_offset));
         let mut aborted = AbortedTransactions::new(aborted.collect());
-        batches.plan.headers().map_while(move |found| {
+        let mut headers = batches.plan.headers();
+        let mut runs = None;
+        std::iter::from_fn(move || {
+            if let Some(run) = runs.as_mut().and_then(Iterator::next) {
+                return Some(run);
+            }
+            let found = headers
+                .next()
+                .filter(|_| !schedule.is_some_and(Schedule::is_exhausted))?;
             let (position, header) = found.map_err(|error| self.error = Some(error)).ok()?;
             self.headers.push((position, header));
             let is_aborted = aborted.is_aborted(&header);
-            Some(LogBatch {
+            let whole = LogBatch {
                 offsets: header.base_offset..header.next_offset(),
                 is_deliverable: !is_aborted && !header.is_control() && header.records_count > 0,
-            })
+                due: schedule.and_then(|schedule| schedule.due(header.max_timestamp)),
+            };
+            let is_mixed = whole.is_deliverable && whole.due.is_some() && header.records_count > 1;
+            runs = schedule.filter(|_| is_mixed).map(|schedule| {
+                schedule.runs(
+                    header,
+                    &batches.plan.slice(position..position + header.size()),
+                )
+            });
+            runs.as_mut().and_then(Iterator::next).or(Some(whole))
         })
     }
 

@@ -275,7 +275,15 @@ fn describe_group(gateway: &Gateway, image: &Image, name: &str) -> Vec<Described
         let value = own.cloned().or(below.value);
         described(key, value, synonyms, false)
     };
-    tables.group.iter().map(describe).collect()
+    let is_described = |key: &&ConfigKey| {
+        key.default.is_some() || set.is_some_and(|values| values.contains_key(key.name))
+    };
+    tables
+        .group
+        .iter()
+        .filter(is_described)
+        .map(describe)
+        .collect()
 }
 
 /// Describes a resource whose values fall back directly to the defaults.

@@ -24,7 +24,7 @@ use milena_wire::model::ledger::Level;
 #[derive(Clone)]
 pub struct ShareDelivery {
     pub(super) router: ShareRouter,
-    pub(super) metrics: ShareMetrics,
+    pub(crate) metrics: ShareMetrics,
     sessions: Arc<Mutex<ShareSessions>>,
 }
 

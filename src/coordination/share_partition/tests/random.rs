@@ -66,6 +66,8 @@ struct Run {
     /// The records that were accepted or rejected, or had their last delivery.
     may_finish: BTreeSet<i64>,
     rejected: BTreeSet<i64>,
+    /// The end of each backoff. It survives a reload if a release of the record is stored.
+    backoffs: BTreeMap<i64, Moment>,
     dead_letters: BTreeSet<i64>,
 }
 
@@ -76,6 +78,11 @@ impl Run {
             delivery_count_limit: random.pick(&[2, 3, 5, 10]),
             record_locks_max: random.pick(&[5, 30, 100]),
             has_dead_letter_topic: random.percent(50),
+            backoff: Backoff {
+                first: Duration::from_millis(random.pick(&[0, 300])),
+                max: Duration::from_secs(2),
+            },
+            is_scheduled: random.percent(50),
             ..CONFIG
         };
         let mut end = Offset(0);
@@ -85,6 +92,8 @@ impl Run {
             LogBatch {
                 offsets: start..end,
                 is_deliverable: random.percent(85),
+                due: Some(Moment(random.below(30_000)))
+                    .filter(|_| config.is_scheduled && random.percent(50)),
             }
         });
         let log = log.take(40).collect();
@@ -108,6 +117,7 @@ impl Run {
             confirmed: BTreeSet::new(),
             may_finish: BTreeSet::new(),
             rejected: BTreeSet::new(),
+            backoffs: BTreeMap::new(),
             dead_letters: BTreeSet::new(),
         }
     }
@@ -157,7 +167,12 @@ impl Run {
             range_size: 4,
         };
         let batches = self.log.iter().filter(|batch| batch.offsets.end > from);
-        let batches = batches.take(1 + self.random.index(6)).cloned();
+        let batches = batches
+            .take(1 + self.random.index(6))
+            .map(|batch| LogBatch {
+                due: batch.due.filter(|due| *due > self.now),
+                ..batch.clone()
+            });
         let acquired = self.partition.acquire(&request, from, batches, self.now);
         let records: i64 = acquired.iter().map(AcquiredRange::count).sum();
         assert!(request.mode == AcquireMode::BatchOptimized || records <= request.records_max);
@@ -170,6 +185,12 @@ impl Run {
             for offset in range.first_offset.0..range.end_offset.0 {
                 assert!(self.is_deliverable(offset), "{offset} is not in the log");
                 assert!(!self.confirmed.contains(&offset), "{offset} was finished");
+                let batch = self
+                    .log
+                    .iter()
+                    .find(|batch| batch.offsets.contains(&Offset(offset)));
+                let due = batch.unwrap().due.max(self.backoffs.remove(&offset));
+                assert!(due <= Some(self.now), "{offset} is early");
                 let lock = (member, self.now + self.config.lock_duration);
                 assert_eq!(self.locks.insert(offset, lock), None, "{offset} is locked");
                 if range.delivery_count == self.config.delivery_count_limit {
@@ -209,6 +230,10 @@ impl Run {
             self.locks.remove(&offset);
             match kind {
                 1 | 3 => finished.push(offset),
+                2 => drop(
+                    self.backoffs
+                        .insert(offset, self.now + self.config.backoff.first),
+                ),
                 4 => {
                     let lock = (member, self.now + self.config.lock_duration);
                     self.locks.insert(offset, lock);
@@ -268,7 +293,10 @@ impl Run {
         self.unconfirmed.clear();
         self.rejected.clear();
         let state = self.coordinator.state();
+        self.backoffs
+            .retain(|offset, _| self.coordinator.records.contains_key(offset));
         self.partition = SharePartition::load(self.config, LeaderEpoch(0), &state, Offset(0));
+        self.partition.resume_backoff(self.now, self.now);
     }
 
     /// Accepts all remaining records, and checks that none was skipped.
@@ -284,6 +312,7 @@ impl Run {
             }
             self.write_dead_letters();
             self.advance_write(true);
+            self.pass_time();
         }
         assert_eq!(self.coordinator.start, Some(end));
         for offset in (0..end.0).filter(|offset| self.is_deliverable(*offset)) {
@@ -297,7 +326,7 @@ impl Run {
 }
 
 #[test]
-fn no_record_is_lost_locked_twice_or_delivered_after_its_confirmation() {
+fn no_record_is_lost_locked_twice_delivered_early_or_after_its_confirmation() {
     for seed in 0..200 {
         println!("seed {seed}");
         let mut run = Run::new(seed);

@@ -45,6 +45,29 @@ const AGE_FAMILIES: [Family<PartitionLag, f64>; 2] = [
     ),
 ];
 
+const WAITING_FAMILIES: [Family<PartitionLag, f64>; 4] = [
+    (
+        "milena_share_records_in_backoff",
+        "The records that wait after a failed delivery",
+        |row| Some(row.waiting?.in_backoff as f64),
+    ),
+    (
+        "milena_share_records_scheduled",
+        "The records that wait for their timestamp",
+        |row| Some(row.waiting?.scheduled as f64),
+    ),
+    (
+        "milena_share_next_due_timestamp_seconds",
+        "When the first waiting record is due",
+        |row| Some(row.waiting?.next_due?.0 as f64 / 1000.0),
+    ),
+    (
+        "milena_share_waiting_limit_reached",
+        "1 if so many records wait that later ones are held back, and otherwise 0",
+        |row| Some(u8::from(row.waiting?.is_full).into()),
+    ),
+];
+
 /// Sums a group's rows on one topic, and its partitions of that topic that have no row.
 type TopicSum = fn(&[PartitionLag], Option<&Lag>) -> Option<i64>;
 
@@ -102,7 +125,7 @@ impl LagReport {
         for family in OFFSET_FAMILIES {
             write_partitions(text, cluster, exported(), family);
         }
-        for family in AGE_FAMILIES {
+        for family in AGE_FAMILIES.into_iter().chain(WAITING_FAMILIES) {
             let all = self.groups.iter().map(|(id, lag)| (&**id, lag));
             write_partitions(text, cluster, all, family);
         }

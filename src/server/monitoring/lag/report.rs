@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use milena_client::lag::{Lag, Verdict};
 use milena_coordination::lag::Commit;
 use milena_wire::model::TopicPartition;
+use milena_wire::model::share::Waiting;
 
 /// A commit in the evaluation window. It serializes as in Burrow's responses.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -43,6 +44,9 @@ pub(crate) struct PartitionLag {
     pub(crate) first: Option<SampledCommit>,
     pub(crate) last: Option<SampledCommit>,
     pub(crate) commits: usize,
+    /// The records of a share group that are not due yet. `lag` does not count them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) waiting: Option<Waiting>,
 }
 
 /// The lag of a group on the partitions beyond `milena.metrics.partitions.max`.
@@ -173,6 +177,7 @@ impl LagReport {
                 deleted: row.lag.deleted,
                 ..Lag::UNKNOWN
             };
+            row.waiting = None;
         }
         for GroupLag {
             remainder,

@@ -181,8 +181,9 @@ impl<'a> Selection<'a> {
             .filter(|_| *progress != Progress::Unavailable);
         Backlog::new(
             progress.offset(),
-            log.map(|it| it.bounds_for(progress.offset())),
+            log.map(|state| state.bounds_for(progress.offset())),
         )
+        .without(progress.waiting())
     }
 }
 

@@ -226,7 +226,13 @@ impl GroupHistory {
             let previous = previous.filter(|_| progress != Progress::Unclaimed);
             let overdue = previous.map_or(0, |bounds| {
                 let offset = progress.offset().unwrap_or(bounds.start);
-                bounds.stable_end.0.saturating_sub(offset.0).max(0)
+                let waiting = progress.waiting().map_or(0, |waiting| waiting.records());
+                bounds
+                    .stable_end
+                    .0
+                    .saturating_sub(offset.0)
+                    .saturating_sub(waiting)
+                    .max(0)
             });
             if overdue > 0 && lag.verdict <= Verdict::Pending {
                 overdue_rows.push(rows.len());
@@ -246,6 +252,7 @@ impl GroupHistory {
                 first: commits.front().map(Into::into),
                 last: commits.back().map(Into::into),
                 commits: commits.len(),
+                waiting: progress.waiting(),
             });
             self.partitions.insert(name, history);
         }
@@ -275,7 +282,8 @@ impl History {
 
     /// Returns the lowest offset that can hold an unread record.
     fn first_unread(&self, progress: Progress, bounds: LogBounds) -> Offset {
-        let first = self.skip(progress.start().unwrap_or(bounds.start));
+        let ready = progress.waiting().map(|waiting| waiting.first_ready);
+        let first = self.skip(progress.start().max(ready).unwrap_or(bounds.start));
         self.skip(first.max(bounds.start))
     }
 
@@ -341,7 +349,7 @@ impl History {
             && (self.may_have_missed || self.bounds.is_some_and(is_behind_start));
         self.record_bounds(&log);
         let bounds = log.bounds_for(progress.offset());
-        let backlog = self.backlog(progress, bounds);
+        let backlog = self.backlog(progress, bounds).without(progress.waiting());
         let first = self.first_unread(progress, bounds);
         let is_waiting = bounds.blocks(first);
         let has_read_all = first >= bounds.end;
@@ -397,7 +405,12 @@ impl History {
             self.window = LagWindow::default();
             return Verdict::Ok;
         };
-        let end = if has_read_all { offset.min(end) } else { end };
+        let due_end = end + -progress.waiting().map_or(0, |waiting| waiting.records());
+        let end = if has_read_all {
+            offset.min(end)
+        } else {
+            due_end.max(offset.min(end))
+        };
         match progress {
             Progress::Committed { at, .. } => self.window.record(offset, at, end, now),
             _ => self.window.record_progress(offset, end, now),

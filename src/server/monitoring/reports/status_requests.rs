@@ -44,7 +44,9 @@ pub(super) async fn execute(node: Reporter, request: StatusRequest) -> Result<Ve
                 &status.ok_or_else(|| unavailable("the broker has restarted; repeat the scrub"))?,
             )
         }
-        StatusRequest::PlanElections(_) | StatusRequest::ExplainAccess(_) => Err(refused(
+        StatusRequest::PlanElections(_)
+        | StatusRequest::ExplainAccess(_)
+        | StatusRequest::WaitingRecords(_) => Err(refused(
             ErrorCode::InvalidRequest,
             "the request is not about this broker's status",
         )),

@@ -23,7 +23,8 @@ use milena_wire::protocol::messages::{
 };
 
 pub(super) const GROUP: &str = "workers";
-const ACCEPT: i8 = 1;
+pub(super) const ACCEPT: i8 = 1;
+pub(super) const RELEASE: i8 = 2;
 
 /// Repeats an attempt for up to three minutes, until it has a result.
 pub(super) async fn retry<T>(what: &str, mut attempt: impl AsyncFnMut() -> Option<T>) -> T {
@@ -140,11 +141,21 @@ impl Member {
         partition: i32,
         offsets: impl Iterator<Item = i64>,
     ) -> bool {
+        self.acknowledge(partition, offsets, ACCEPT).await
+    }
+
+    /// Like [`Member::accept`], with any type of acknowledgement.
+    pub(super) async fn acknowledge(
+        &mut self,
+        partition: i32,
+        offsets: impl Iterator<Item = i64>,
+        kind: i8,
+    ) -> bool {
         let batches = offsets.map(|offset| {
             message!(acknowledge::AcknowledgementBatch {
                 first_offset: offset,
                 last_offset: offset,
-                acknowledge_types: vec![ACCEPT],
+                acknowledge_types: vec![kind],
             })
         });
         let request = message!(ShareAcknowledgeRequest {
@@ -165,7 +176,7 @@ impl Member {
             .send_to_leader((self.topic.name, partition), request)
             .await;
         log::debug!(
-            "{} accepted records of partition {partition}: {response:?}",
+            "{} acknowledged records of partition {partition}: {response:?}",
             self.id
         );
         response.is_ok_and(|it| it.error_code == 0 && it.responses[0].partitions[0].error_code == 0)

@@ -91,6 +91,11 @@ pub(super) async fn configure_share_group(trial: &Trial) {
         ("share.auto.offset.reset", "earliest".to_owned()),
         ("share.delivery.count.limit", DELIVERY_LIMIT.to_string()),
         (
+            "milena.share.retry.backoff.ms",
+            choose(&trial.simulation, &["0", "500"]).to_owned(),
+        ),
+        ("milena.share.retry.backoff.max.ms", "8000".to_owned()),
+        (
             "share.record.lock.duration.ms",
             LOCK_DURATION.as_millis().to_string(),
         ),

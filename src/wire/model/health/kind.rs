@@ -73,6 +73,8 @@ kinds! {
     RulesIgnored = "rules-ignored", "operations/upgrading.md#mixed-versions";
     Mirror = "mirror", "operations/runbooks.md#a-mirror-has-stopped";
     QuorumSlow = "quorum-slow", "reference/replication.md#slow-clusters";
+    DeadLetters = "dead-letters", "operations/runbooks.md#dead-letters-are-dropped";
+    Schedule = "schedule", "operations/runbooks.md#scheduled-records-are-at-risk";
 }
 
 impl Kind {

@@ -2,6 +2,7 @@
 
 use super::*;
 use milena_wire::model::Uuid;
+use milena_wire::model::share::Waiting;
 
 const INTERVAL_MS: i64 = 10_000;
 
@@ -11,6 +12,7 @@ struct Model {
     offsets: Vec<Option<i64>>,
     /// The start offset, if it is a share group.
     start: Option<i64>,
+    waiting: Option<Waiting>,
     logs: Vec<LogState>,
     /// The offsets that hold transaction markers.
     markers: Vec<i64>,
@@ -27,6 +29,7 @@ impl Model {
             tracker: Tracker::default(),
             offsets: offsets.to_vec(),
             start: None,
+            waiting: None,
             logs: vec![LogState::ending_at(Offset(end)); offsets.len()],
             markers: Vec::new(),
             now: Timestamp(90_000),
@@ -53,6 +56,7 @@ impl Model {
                 (Some(offset), Some(start)) => Progress::Shared {
                     start: Offset(start),
                     offset: Offset(*offset),
+                    waiting: self.waiting,
                 },
                 (Some(offset), None) => Progress::Committed {
                     offset: Offset(*offset),
@@ -121,6 +125,25 @@ fn the_stale_high_watermark_of_a_new_leader_is_not_an_offset_beyond_the_end() {
     let mut model = Model::new(&[Some(51)], 50);
     model.logs[0].log_end = Offset(51);
     assert_eq!(model.measure(), Lag::default());
+}
+
+#[test]
+fn records_that_are_not_due_are_no_lag_and_hide_no_others() {
+    let mut model = Model::new(&[Some(10)], 50);
+    model.start = Some(10);
+    model.waiting = Some(Waiting {
+        scheduled: 40,
+        first_ready: Offset(50),
+        ..Waiting::default()
+    });
+    assert_eq!(model.measure_often(), Lag::default());
+    model.append(5);
+    let lag = model.measure_often();
+    assert_eq!(
+        (lag.records, lag.verdict),
+        (Estimate::exact(5), Verdict::Stopped)
+    );
+    assert_eq!(lag.age_ms, Estimate::exact(model.now.0 - 50_000));
 }
 
 #[test]
