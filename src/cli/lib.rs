@@ -46,6 +46,7 @@ mod quorum;
 mod quotas;
 mod reassign;
 mod recover_quorum;
+mod redrive;
 mod registry;
 mod restore;
 mod runbook;
@@ -141,6 +142,8 @@ enum Command {
     Consume(Box<consume::ConsumeArguments>),
     /// Consume records as a member of a share group, and print them to standard output.
     ShareConsume(Box<share_consume::ShareConsumeArguments>),
+    /// Send the letters of a dead-letter topic back to their topics, each exactly once.
+    Redrive(Box<redrive::RedriveArguments>),
     /// List, compare, check, register and copy the schemas of a schema registry.
     Schemas(Box<schemas::SchemasArguments>),
     /// Balance replicas, bytes and leaders over the brokers and racks, with few moves.
@@ -389,6 +392,7 @@ fn run(arguments: Arguments) -> ExitCode {
         Some(Command::VerifiableProducer(arguments)) => verifiable::producer::run(&arguments),
         Some(Command::Consume(arguments)) => consume::run(*arguments),
         Some(Command::ShareConsume(arguments)) => share_consume::run(&arguments),
+        Some(Command::Redrive(arguments)) => redrive::run(&arguments),
         Some(Command::Schemas(arguments)) => schemas::run(&arguments),
         Some(Command::Balance(arguments)) => balance::run(&arguments),
         Some(Command::Mirrors(arguments)) => mirrors::run(&arguments),

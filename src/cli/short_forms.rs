@@ -21,6 +21,7 @@ const FORMS: &[(&str, &str, &str)] = &[
     ("produce", "", "topic file"),
     ("consume", "", "topic"),
     ("share-consume", "", "topic"),
+    ("redrive", "", "topic"),
     ("offsets", "", "topic"),
 ];
 

@@ -5,6 +5,7 @@
 //! if the previous attempt certainly had no effect.
 
 mod acls;
+mod batches;
 mod brokers;
 mod call;
 mod configs;

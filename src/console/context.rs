@@ -29,6 +29,20 @@ pub(crate) struct Context {
 }
 
 impl Context {
+    /// Returns a context with the same caller and without parameters, for work that outlasts the
+    /// request.
+    pub(crate) fn detached(&self) -> Context {
+        Context {
+            state: Rc::clone(&self.state),
+            caller: self.caller.clone(),
+            session: self.session.clone(),
+            path: self.path.clone(),
+            params: Params::default(),
+            audited: RefCell::default(),
+            schemas: Schemas::default(),
+        }
+    }
+
     pub(crate) fn now(&self) -> Timestamp {
         self.state.host.now()
     }

@@ -83,6 +83,7 @@ struct State {
     streams: Arc<Semaphore>,
     scans: Semaphore,
     record_memory: RecordMemory,
+    redrives: pages::redrive::Runs,
     #[cfg(feature = "registry")]
     codecs: Rc<milena_registry::client::CodecCache>,
 }
@@ -101,6 +102,7 @@ impl Console {
             streams: Arc::new(Semaphore::new(STREAMS_MAX)),
             scans: Semaphore::new(SCANS_MAX),
             record_memory: RecordMemory::default(),
+            redrives: Default::default(),
             #[cfg(feature = "registry")]
             codecs: Rc::new(milena_registry::client::CodecCache::new(
                 registry::CACHE_BYTES_MAX,

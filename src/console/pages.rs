@@ -21,6 +21,7 @@ pub(crate) mod record_exports;
 pub(crate) mod record_skip;
 pub(crate) mod record_streams;
 pub(crate) mod records;
+pub(crate) mod redrive;
 #[cfg(feature = "registry")]
 pub(crate) mod schema_registration;
 #[cfg(feature = "registry")]

@@ -11,6 +11,7 @@ use crate::displayed::Displayed;
 use crate::error::{PageError, Result};
 use crate::range_reader::{RangeReader, Ranges, Status, log_ranges};
 use milena_client::IsolationLevel;
+use milena_toolkit::dead_letter;
 use milena_toolkit::export::Fields;
 use milena_toolkit::filter::{self, FilterText};
 use milena_toolkit::latest::{KeyIndex, LatestRecords, OPEN_TRANSACTION};
@@ -33,6 +34,8 @@ pub(crate) struct Filter {
     turn_start: Cell<Instant>,
     /// The number of records that it has searched although their decoding failed.
     pub(crate) undecoded: Cell<usize>,
+    /// Whether a record that it has tested names an original topic.
+    pub(crate) has_met_dead_letter: Cell<bool>,
 }
 
 /// Whether the request has a filter.
@@ -82,6 +85,7 @@ impl Filter {
             is_held_back: false,
             turn_start: Cell::new(Instant::now()),
             undecoded: Cell::new(0),
+            has_met_dead_letter: Cell::new(false),
         })
     }
 
@@ -127,6 +131,14 @@ impl Filter {
         record: &ConsumerRecord,
         status: Status,
     ) -> Result<bool> {
+        let headers = record
+            .headers
+            .iter()
+            .map(|(name, value)| (&**name, value.as_deref()));
+        let is_letter =
+            || dead_letter::origin(headers).is_some_and(|origin| origin.topic != *record.topic);
+        self.has_met_dead_letter
+            .update(|earlier| earlier || is_letter());
         let is_superseded = self
             .latest
             .as_ref()

@@ -19,7 +19,7 @@ use crate::layout::{self, Page};
 use crate::pages::{
     acls, balance, brokers, configs, groups, health, login, manual, mirrors, offset_reset,
     overview, produce, quotas, reassignments, record, record_exports, record_skip, record_streams,
-    records, single_sign_on, topic_changes, topics, transactions, users, why,
+    records, redrive, single_sign_on, topic_changes, topics, transactions, users, why,
 };
 #[cfg(feature = "registry")]
 use crate::pages::{schema_registration, schemas};
@@ -194,6 +194,8 @@ async fn page(cx: &Context) -> Result<Page> {
         "/topic/records" => records::page(cx).await,
         "/topic/record" => record::page(cx).await,
         "/topic/record/skip" => record_skip::page(cx).await,
+        "/topic/redrive" => redrive::form(cx).await,
+        "/topic/redrive/progress" => redrive::progress(cx),
         "/manual" => manual::page(cx),
         "/topic/produce" => produce::form(cx).await,
         #[cfg(feature = "registry")]
@@ -252,6 +254,8 @@ async fn change(cx: &Context) -> Result<String> {
         "/topic/delete-records" => topic_changes::delete_records(cx).await,
         "/topic/delete" => topic_changes::delete(cx).await,
         "/topic/produce" => produce::send(cx).await,
+        "/topic/redrive" => redrive::start(cx).await,
+        "/topic/redrive/progress" => redrive::stop(cx),
         #[cfg(feature = "registry")]
         "/schema/register" => schema_registration::register(cx).await,
         "/group/reset" => offset_reset::commit(cx).await,

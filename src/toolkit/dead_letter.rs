@@ -1,18 +1,23 @@
 //! Reads the headers in which a dead letter names its origin: those of share groups, Spring Kafka,
 //! Spring Cloud Stream, Kafka Connect and Kafka Streams.
 
-/// The beginnings of the headers that end with `topic`, `partition` and `offset`. Spring's retry
-/// topics come first, because their dead letters name the last retry topic in the other headers.
+/// The beginnings of the headers that end with `topic`, `partition` and `offset`. Those of share groups
+/// come first, because their letters also have the headers of the record's producer. Spring's retry
+/// topics are next, because their dead letters name the last retry topic in the other headers.
 const ORIGIN_PREFIXES: [&str; 6] = [
-    "kafka_original-",
-    "kafka_dlt-original-",
-    "x-original-",
     "__dlq.errors.",
+    SPRING_PREFIXES[0],
+    SPRING_PREFIXES[1],
+    SPRING_PREFIXES[2],
     "__connect.errors.",
     "__streams.errors.",
 ];
 /// The prefixes of those headers whose numbers are big-endian.
-const SPRING_PREFIXES: &[&str] = ORIGIN_PREFIXES.split_at(3).0;
+const SPRING_PREFIXES: [&str; 3] = ["kafka_original-", "kafka_dlt-original-", "x-original-"];
+/// The beginnings of all headers that describe a failure.
+const FAILURE_PREFIXES: &str = "__dlq.errors. __connect.errors. __streams.errors. kafka_original- kafka_dlt- \
+    kafka_exception- kafka_deliveryAttempt retry_topic- springDeserializerException x-exception- \
+    x-original-topic x-original-partition x-original-offset x-original-timestamp";
 const OTHER_BINARY_HEADERS: [&str; 4] = [
     "kafka_deliveryAttempt",
     "retry_topic-attempts",
@@ -26,6 +31,13 @@ pub struct Origin {
     pub topic: String,
     pub partition: Option<i32>,
     pub offset: Option<i64>,
+}
+
+/// Whether a header describes the failure of a record, and not the record itself.
+pub fn describes_failure(name: &str) -> bool {
+    FAILURE_PREFIXES
+        .split_whitespace()
+        .any(|prefix| name.starts_with(prefix))
 }
 
 /// Returns the number in a header that Spring writes in binary.
@@ -94,7 +106,14 @@ mod tests {
             ("__connect.errors.partition", b"2"),
             ("__connect.errors.offset", b"300"),
         ];
-        for headers in [spring, connect] {
+        let shared: &[(&str, &[u8])] = &[
+            ("kafka_original-topic", b"named-by-the-producer"),
+            ("__dlq.errors.topic", b"orders"),
+            ("__dlq.errors.partition", b"2"),
+            ("__dlq.errors.offset", b"300"),
+        ];
+        for headers in [spring, connect, shared] {
+            assert!(headers.iter().all(|(name, _)| describes_failure(name)));
             let headers = headers.iter().map(|(name, value)| (*name, Some(*value)));
             assert_eq!(origin(headers).as_ref(), Some(&expected));
         }

@@ -43,6 +43,7 @@ mod oauth;
 mod old_data;
 mod record_commands;
 mod record_files;
+mod redrive;
 mod retention;
 mod scripts;
 mod server;

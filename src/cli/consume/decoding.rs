@@ -41,7 +41,7 @@ impl Readable<'_> {
             .or(stored.as_deref())
     }
 
-    pub(super) fn view(&self) -> RecordView<'_> {
+    pub(crate) fn view(&self) -> RecordView<'_> {
         let decoded = Part::BOTH.map(|part| {
             let json = self.json[part as usize].as_ref();
             json.or(self.numbers[part as usize].as_ref())

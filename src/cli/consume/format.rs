@@ -6,9 +6,10 @@ use std::io::{self, Write};
 
 use serde_json::{Value, json};
 
-use super::decoding::{Decoding, Readable};
+use super::decoding::{Decoding, Need, Readable};
 use super::template::{self, Part};
-use crate::session::Failure;
+use crate::registry::RegistryArguments;
+use crate::session::{Failure, Session};
 use crate::terminal::{escape_controls, escape_json_controls};
 use milena_client::deserializer::Deserializer;
 use milena_client::internal_records::{Decoded, Fields, InternalTopic};
@@ -94,6 +95,23 @@ impl Formatter {
             formatter.set(key, value)?;
         }
         Ok(formatter)
+    }
+
+    /// Creates a formatter that only decodes records for a filter.
+    pub(crate) fn for_search(
+        session: &Session,
+        registry: &RegistryArguments,
+    ) -> Result<Formatter, String> {
+        let need = if registry.has_url() {
+            Need::Required
+        } else {
+            Need::UnlessAbsent
+        };
+        let decoding = Some(Decoding::new(registry.connect(session)?, need));
+        Ok(Formatter {
+            decoding,
+            ..Formatter::new(&[])?
+        })
     }
 
     /// Selects the Kafka formatter to emulate, by class name or by the name without

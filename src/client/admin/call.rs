@@ -441,6 +441,7 @@ async fn send<R: RequestResponsePair>(
     let versions = match api_key {
         api_key::OFFSET_COMMIT | api_key::OFFSET_FETCH => (2, 9),
         api_key::FETCH => (4, 12),
+        api_key::PRODUCE => (3, 12),
         _ => supported_versions(api_key).unwrap_or_default(),
     };
     send_with_versions(connector, versions, timeout, build).await

@@ -238,6 +238,10 @@ async fn results(cx: &Context, topic: &TopicDescription) -> Result<Markup> {
     let rows = html! { @for row in &scan.items { (row) } };
     Ok(html! {
         (status_bar(cx, &summary(cx, &selection, &scan), is_live.then_some(&tail)))
+        @if filter.has_met_dead_letter.get() && cx.is_writable() { p.notice.plain {
+            "These are dead letters. "
+            a href=(link("/topic/redrive", &[("topic", &topic.name), ("field", cx.params.get("field")), ("q", cx.params.get("q"))])) { "Send them back" }
+        } }
         @for note in filter.notes().into_iter().chain(fields.iter().flat_map(Fields::notes)) { p.notice.warn { (note) } }
         @if !missing.is_empty() {
             p.notice.warn { "The records of " (format::numbered("partition", &missing)) " are not shown, because no leader responded." }
