@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 """Measures share groups on Milena and on a warm Apache Kafka: the broker's CPU per delivered and accepted record, and the
-delay between the expiry of a lock and the redelivery of its record.
+delay between the expiry of a lock and the redelivery of its record. On Milena, it also measures how late scheduled records arrive.
 
     benches/versus/share.py [--server milena] [--rounds 5] [--warm 45] [--quick]
 
@@ -42,6 +42,17 @@ producer = Producer({"bootstrap.servers": address, "linger.ms": 20, "batch.size"
 value = os.urandom(record_bytes)
 for _ in range(records):
     producer.produce(topic, value, partition=0)
+assert producer.flush(120) == 0
+"""
+
+
+SCHEDULE = """
+import sys, time
+from confluent_kafka import Producer
+address, topic, first_ms, step_ms, records = sys.argv[1], sys.argv[2], *map(int, sys.argv[3:])
+producer = Producer({"bootstrap.servers": address, "compression.type": "lz4", "enable.idempotence": True})
+for number in range(records):
+    producer.produce(topic, bytes(1024), partition=0, timestamp=first_ms + number * step_ms)
 assert producer.flush(120) == 0
 """
 
@@ -172,6 +183,23 @@ def redelivery_ms(server: harness.Broker) -> float:
     return (time.monotonic() - begun) * 1000 - LOCK_MS
 
 
+def lateness_ms(server: harness.Broker, records: int) -> list[float]:
+    """Schedule one record for each millisecond, and return how long after its timestamp each one arrives."""
+    harness.milena("topics", "create", "scheduled", "--config", "milena.share.scheduled=true", "--bootstrap-server", server.bootstrap)
+    member = Member(server, new_group(server, "scheduled"), "scheduled")
+    first_ms = int(time.time() * 1000) + 3000
+    subprocess.run([installs.python(), "-c", SCHEDULE, server.bootstrap, "scheduled", str(first_ms), "1", str(records)], check=True)
+    lateness: list[float] = []
+    acquired: list[tuple[int, int]] = []
+    while len(lateness) < records and time.time() * 1000 < first_ms + records + 60_000:
+        acquired = member.fetch(acquired, 500, False, 500)
+        now_ms = time.time() * 1000
+        lateness += [now_ms - first_ms - offset for first, last in acquired for offset in range(first, last + 1)]
+    if len(lateness) != records or min(lateness) < 0:
+        raise RuntimeError(f"{len(lateness)} of {records} scheduled records arrived, the earliest after {min(lateness)} ms")
+    return lateness
+
+
 def spread(values: list[float], digits: int) -> str:
     return f"{statistics.median(values):,.{digits}f} ({min(values):,.{digits}f}–{max(values):,.{digits}f})"
 
@@ -197,6 +225,7 @@ def measure(servers: list[harness.Broker], loads: list[Load], rounds: int, warm_
         row("… records/s per core of the broker", [spread([1e6 / cpu for cpu, _ in it], 0) for it in samples])
         row("… records/s with these members", [spread([rate for _, rate in it], 0) for it in samples])
     row("Redelivery after a lock's expiry, ms", [spread([redelivery_ms(it) for _ in range(rounds)], 1) for it in servers])
+    row("Delivery after the scheduled time, ms", [spread(lateness_ms(server, 6000 * rounds), 1) if server.name == "milena" else "" for server in servers])
 
 
 def main() -> None:

@@ -39,7 +39,7 @@ RANDOM_REQUESTS = [*OPEN_AUTHORIZER, *QUICK_LAG, "super.users=User:ANONYMOUS", "
 # The suites of `run --core`. `run --rest` runs the other entries of SUITES.
 CORE = ["librdkafka", "java", "durability", "failover", "transactions"]
 # Suites that need a cluster, and suites that talk to a single broker regardless of leadership.
-FOR_CLUSTERS = ["health", "dashboard", "lag-cluster", "failover", "rolling", "membership", "controllers", "share-cluster", "random-requests-cluster"]
+FOR_CLUSTERS = ["health", "dashboard", "lag-cluster", "failover", "rolling", "membership", "controllers", "share-cluster", "share-queue", "random-requests-cluster"]
 FOR_ONE_BROKER = ["lag", "problems", "unattended", "operations", "ephemeral", "dual-stack", "recovery", "runbooks", "ask", "waits", "importing", "mirrors", "sasl", "tls", "logins", "commands", "console", "tiering",
                   "tier-stores", "cloud-identities", "tier-recovery", "hold", "healing", "slowness", "access", "console-access", "registry", "guides", "random-requests",
                   "rollback"]
@@ -82,6 +82,8 @@ OVERRIDES = {
     "dashboard": [*QUICK_LAG, "remote.log.storage.system.enable=true", "milena.tier.directory=../tier",
                   "remote.log.manager.task.interval.ms=500"],
     "client-metrics": ["group.initial.rebalance.delay.ms=0", "offsets.topic.num.partitions=1"],
+    "share-queue": ["group.share.min.heartbeat.interval.ms=200", "group.share.heartbeat.interval.ms=200", "offsets.topic.num.partitions=1",
+                    "share.coordinator.state.topic.num.partitions=1", "transaction.state.log.num.partitions=1"],
     **dict.fromkeys(["share", "share-cluster"], [
         *OPEN_AUTHORIZER, "group.share.min.heartbeat.interval.ms=200", "group.share.heartbeat.interval.ms=200",
         "group.share.min.session.timeout.ms=6000", "group.share.session.timeout.ms=6000", "group.share.assignment.interval.ms=0",
@@ -335,8 +337,8 @@ def copiers():
     return command, {**environment, "SUITE_CLASSES": java_classes("suites/java"), "GO_SUITE": copier[0]}
 
 
-def share() -> tuple[list[str], dict[str, str]]:
-    command, environment = with_jars("share")()
+def share(name: str = "share") -> tuple[list[str], dict[str, str]]:
+    command, environment = with_jars(name)()
     (program,), _ = go("franz-go")()
     return command, {**environment, "SHARE_CLASSES": java_classes("suites/share"), "GO_SUITE": program}
 
@@ -485,6 +487,7 @@ SUITES = {
     "compaction": with_jars("compaction"),
     "failover": with_jars("failover"),
     "share-cluster": share,
+    "share-queue": lambda: share("share_queue"),
     "share": share,
     "tls": tls,
     "franz-go": go("franz-go"),

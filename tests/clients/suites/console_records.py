@@ -5,6 +5,7 @@ import struct
 import time
 from typing import Any
 
+import harness
 from checks import equal
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import NewTopic
@@ -192,6 +193,9 @@ def keys_keep_their_partitions(site: Site) -> None:
     for topic in ("seven", "five"):
         original, copy = ({record.key(): record.partition() for record in records_of(site, name, 4)} for name in (topic, f"{topic}-copy"))
         equal(copy, original, f"the partitions of the copies in {topic}")
+    # Later checks expect the topic `orders` among the first that a problem names.
+    for deletion in site.admin.delete_topics(["seven", "seven-copy", "five", "five-copy"]).values():
+        deletion.result()
 
 
 def dead_letters(site: Site) -> None:
@@ -207,5 +211,32 @@ def dead_letters(site: Site) -> None:
     site.submit("Produce")
     equal([record.partition() for record in records_of(site, "parcels", 1)], [2], "the partition of the returned letter")
 
+    site.produce("parcels-dlt", [{"value": json.dumps({"weight": weight}), "headers": headers} for weight in range(10)] + [{"value": '{"weight": 99}'}])
+    site.open("/topic/records", topic="parcels-dlt", field="weight >= 6")
+    site.follow("Send them back")
+    site.shows("Every group that reads the original topic", "its headers name no original topic")
+    equal(site.rows.all_inner_texts(), ["parcels\t4"], "the preview")
+    site.fits("redrive")
+    site.submit("Send back", rate=100)
+    site.open_until("The run is complete", "/topic/redrive/progress", topic="parcels-dlt")
+    equal([json.loads(record.value())["weight"] for record in records_of(site, "parcels", 5)[1:]], [6, 7, 8, 9], "the returned letters")
+    site.open("/topic/redrive", topic="parcels-dlt", field="weight >= 6")
+    site.shows("No letters", "sent before, and are left out: 4")
 
-FLOWS = [filters, uneven_partitions, expanded_rows, send_again, transaction_status, repair, keys_keep_their_partitions, dead_letters]
+
+def scheduled_records(site: Site) -> None:
+    site.admin.create_topics([NewTopic("reminders", 1, config={"milena.share.scheduled": "true"})])["reminders"].result()
+    site.open_until("Delay", "/topic/produce", topic="reminders")
+    site.submit("Produce", value="later", delay="2h")
+    site.shows("accepts delays of up to 1 h")
+    site.submit("Produce", delay="30m")
+    login = [f"-X{key}={value}" for key, value in site.kafka.items() if key != "log_level"]
+    harness.milena("share-groups", "reset-offsets", "reminding", "-t", "reminders", "--to-earliest", "--execute", *login)
+    equal(harness.milena("share-consume", "reminders", "-g", "reminding", "--timeout-ms", "3s", *login, status=None).stdout, "", "the delivered records")
+    site.open_until("0 in backoff, 1 scheduled; next due", "/group", group="reminding")
+    site.fits("waiting-records")
+    harness.milena("share-groups", "delete", "reminding", *login)
+
+
+FLOWS = [filters, uneven_partitions, expanded_rows, send_again, transaction_status, repair, keys_keep_their_partitions, dead_letters,
+         scheduled_records]

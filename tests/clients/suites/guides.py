@@ -17,7 +17,7 @@ PAGES = [
     ("docs/getting-started.md", None, ["coffee", "hello from Python"]),
     ("docs/guides/repairing-records.md", None, ["1\t2\t3\t-4.50"]),
     ("docs/guides/schema-registry.md", "## Moving in", ["{'to': 'Milena'}", '{"to":"Max"}']),
-    ("docs/guides/share-groups.md", None, ["workers"]),
+    ("docs/guides/share-groups.md", None, ["workers", "print the invoice", "Sent 1 letter back to jobs."]),
     ("docs/guides/streams-groups.md", None, []),
 ]
 # The suite has started the broker, and has the packages.

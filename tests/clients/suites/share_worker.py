@@ -1,4 +1,4 @@
-"""The librdkafka worker of share.py, which describes its output. It runs until it is killed. Arguments: GROUP TOPIC."""
+"""The librdkafka worker of share_support.py, which describes its output. It runs until it is killed. Arguments: GROUP TOPIC."""
 import os
 import sys
 import time
@@ -7,6 +7,10 @@ from confluent_kafka import AcknowledgeType, KafkaException, Message, ShareConsu
 
 
 def decide(message: Message) -> AcknowledgeType:
+    if message.value() == b"timed":
+        print("late", int(time.time() * 1000) - message.timestamp()[1], flush=True)
+    if message.value() == b"query" and os.path.exists("outage"):
+        return AcknowledgeType.RELEASE
     if message.value() == b"reject":
         return AcknowledgeType.REJECT
     if message.value() == b"poison" or message.value() == b"retry" and message.delivery_count() == 1:

@@ -11,7 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// shareUntilKilled is the franz-go worker of share.py, which describes its output.
+// shareUntilKilled is the franz-go worker of share_support.py, which describes its output.
 func shareUntilKilled(group, topic string) {
 	// By partition: whether all acknowledgements since the latest poll succeeded.
 	var stored sync.Map
@@ -59,6 +59,12 @@ func acknowledge(ctx context.Context, client *kgo.Client, record *kgo.Record) kg
 		event, status = "reject", kgo.AckReject
 	case value == "poison" || value == "retry" && record.DeliveryCount() == 1:
 		event, status = "release", kgo.AckRelease
+	case value == "query":
+		if _, err := os.Stat("outage"); err == nil {
+			event, status = "release", kgo.AckRelease
+		}
+	case value == "timed":
+		fmt.Println("late", time.Now().UnixMilli()-record.Timestamp.UnixMilli())
 	case value == "slow":
 		reportShared("renew", record)
 		record.Ack(kgo.AckRenew)

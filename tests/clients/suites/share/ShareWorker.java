@@ -1,3 +1,4 @@
+import java.io.File;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.HashSet;
@@ -11,7 +12,7 @@ import org.apache.kafka.clients.consumer.KafkaShareConsumer;
 import org.apache.kafka.common.KafkaException;
 import org.apache.kafka.common.serialization.StringDeserializer;
 
-/** The Java worker of share.py, which describes its output. It runs until it is killed. Arguments: GROUP TOPIC. */
+/** The Java worker of share_support.py, which describes its output. It runs until it is killed. Arguments: GROUP TOPIC. */
 public final class ShareWorker {
     private static final Set<String> RENEWED = new HashSet<>();
 
@@ -52,7 +53,11 @@ public final class ShareWorker {
     }
 
     private static AcknowledgeType decide(ConsumerRecord<String, String> record) {
+        if (record.value().equals("timed")) {
+            System.out.println("late " + (System.currentTimeMillis() - record.timestamp()));
+        }
         return switch (record.value()) {
+            case "query" -> new File("outage").exists() ? AcknowledgeType.RELEASE : AcknowledgeType.ACCEPT;
             case "reject" -> AcknowledgeType.REJECT;
             case "poison" -> AcknowledgeType.RELEASE;
             case "retry" -> record.deliveryCount().orElseThrow() == 1 ? AcknowledgeType.RELEASE : AcknowledgeType.ACCEPT;
