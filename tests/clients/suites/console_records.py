@@ -225,7 +225,8 @@ def dead_letters(site: Site) -> None:
 
 
 def scheduled_records(site: Site) -> None:
-    site.admin.create_topics([NewTopic("reminders", 1, config={"milena.share.scheduled": "true"})])["reminders"].result()
+    config = {"milena.share.scheduled": "true", "message.timestamp.after.max.ms": "3600000"}
+    site.admin.create_topics([NewTopic("reminders", 1, config=config)])["reminders"].result()
     site.open_until("Delay", "/topic/produce", topic="reminders")
     site.submit("Produce", value="later", delay="2h")
     site.shows("accepts delays of up to 1 h")

@@ -47,6 +47,7 @@ def check_delays() -> None:
     with check("the commands show the waiting records, and do not count them as lag"):
         def lag() -> dict:
             return milena_json(BROKERS, "share-groups", "describe", "java")[0]["lag"] or {}
+        workers[0].wait_for("a delivery", workers[0].events)
         wait_until(lambda: f"all queries are in backoff: {lag()}", lambda: lag().get("waiting", {}).get("inBackoff") == 100 and lag()["records"] == 0)
         true(lag()["waiting"]["scheduled"] > 0 and lag()["waiting"]["nextDue"] > begun * 1000, lag())
         has(milena(BROKERS, "why", "group", "java").text, "in backoff and", "the next is due at")
