@@ -1,5 +1,6 @@
 //! `milena redrive`: previews or sends the letters of a dead-letter topic back to their topics.
 
+use std::cell::Cell;
 use std::num::NonZeroU32;
 use std::process::ExitCode;
 
@@ -82,10 +83,16 @@ pub(super) fn run(arguments: &RedriveArguments) -> ExitCode {
             Redrive::start(&session.client, &arguments.topic, mode, Box::new(now)).await?;
         let mut signals = StopSignals::listen()
             .map_err(|error| format!("cannot install signal handlers: {error}"))?;
+        let stop_status = Cell::new(None);
+        // The first signal lets the current round end, and the second does not.
+        let stop = async {
+            stop_status.set(Some(signals.next().await.1));
+            signals.next().await.1
+        };
         let result = tokio::select! {
             biased;
-            (_, status) = signals.next() => Err(Failure::stopped(status)),
-            result = complete(&mut run, &matches) => result,
+            status = stop => Err(Failure::stopped(status)),
+            result = complete(&mut run, &matches, &stop_status) => result,
         };
         for note in filter.notes() {
             session.note(&format!("note: {note}"));
@@ -102,9 +109,14 @@ pub(super) fn run(arguments: &RedriveArguments) -> ExitCode {
 async fn complete(
     run: &mut Redrive,
     matches: &impl AsyncFn(&ConsumerRecord) -> Result<bool, Failure>,
+    stop_status: &Cell<Option<u8>>,
 ) -> Done {
     let mut progress = Progress::new(run.summary().offsets, "letters");
     while run.step(matches).await? {
+        if let Some(status) = stop_status.get() {
+            run.store_outcome().await?;
+            return Err(Failure::stopped(status));
+        }
         let summary = run.summary();
         progress.show_with(summary.offsets_read, || {
             format!(

@@ -155,7 +155,9 @@ impl TopicSettings {
         // A scheduled topic does not inherit compaction or `LogAppendTime` from the broker.
         let is_scheduled = config.get(key!("milena.share.scheduled")) == Some(true);
         TopicSettings {
-            deletes: policies.iter().any(|policy| policy == "delete"),
+            deletes: policies
+                .iter()
+                .any(|policy| policy == "delete" || is_scheduled),
             compacts: !is_scheduled && policies.iter().any(|policy| policy == "compact"),
             compression_type: config.read(key!("compression.type")),
             compression_gzip_level: config.read(key!("compression.gzip.level")),

@@ -200,12 +200,21 @@ impl Journal {
         }
         let json = plan.map(|plan| serde_json::json!(plan).to_string());
         send("plan".to_owned(), json.as_deref().map(str::as_bytes));
-        writer.commit_transaction().await
+        let committed = writer.commit_transaction().await;
+        if matches!(committed, Err(ClientError::MustAbort(_))) {
+            // This tells a writer that has been fenced.
+            writer.abort_transaction().await?;
+        }
+        committed
     }
 
     fn failure(&self, cause: ClientError) -> RedriveError {
         match cause {
-            ClientError::Fenced(_) => RedriveError::TakenOver,
+            ClientError::Fenced(_)
+            | ClientError::Refused {
+                code: ErrorCode::InvalidProducerEpoch | ErrorCode::ProducerFenced,
+                ..
+            } => RedriveError::TakenOver,
             cause => RedriveError::Journal {
                 topic: self.name.clone(),
                 cause,

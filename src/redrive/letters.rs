@@ -14,7 +14,7 @@ use milena_wire::record::{BatchBuilder, ConsumerRecord};
 /// The header in which a returned record names its letter.
 pub(crate) const SOURCE_HEADER: &str = "__redrive.source";
 /// How much later than its letter an original may be stamped, because clocks differ.
-const CLOCK_DIFFERENCE_MS: i64 = 2_000;
+const CLOCK_DIFFERENCE_MS: i64 = 60_000;
 /// The number of topics whose sizes are remembered. Anyone can write any name into a header.
 const TOPICS_MAX: usize = 10_000;
 
@@ -209,7 +209,7 @@ impl Letters {
                     > letter.timestamp.0.saturating_add(CLOCK_DIFFERENCE_MS) =>
             {
                 Some(format!(
-                    "the record at offset {offset} is newer than the letter, so the topic may have been recreated"
+                    "the record at offset {offset} is over a minute newer than the letter, so the topic was recreated or a clock was ahead"
                 ))
             }
             Some(original) => {

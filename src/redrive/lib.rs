@@ -42,8 +42,12 @@ pub const OTHER_GROUPS: &str = "Every group that reads the original topic receiv
 /// Why a run cannot continue. It can be repeated without duplicates.
 #[derive(Debug, thiserror::Error)]
 pub enum RedriveError {
-    #[error("another run has taken over")]
+    #[error("another run on this topic has taken over")]
     TakenOver,
+    #[error(
+        "an interrupted run may have sent letters to {0}; a user with Read or Write on that topic must repeat it first"
+    )]
+    Unverifiable(TopicPartition),
     #[error("cannot use the journal {topic}: {cause}")]
     Journal { topic: String, cause: ClientError },
     #[error("the journal {0} has a record that this version cannot read")]
@@ -189,6 +193,9 @@ impl Redrive {
         };
         if mode != Mode::Preview {
             run.complete_interrupted(client, topic).await?;
+        } else if let Some(plan) = run.journal.plan().cloned() {
+            let planned = plan.batches.into_iter().flat_map(|batch| batch.letters);
+            planned.for_each(|position| run.journal.mark_sent(position));
         }
         Ok(run)
     }
@@ -208,7 +215,8 @@ impl Redrive {
         let mut destinations = Reader::new(client, "read_uncommitted")?;
         for batch in &plan.batches {
             let mut stored = batch.letters.clone();
-            if !rounds::is_stored(&mut destinations, &plan, batch, topic).await? {
+            let is_stored = rounds::is_stored(&mut destinations, &plan, batch, topic).await?;
+            if is_stored != Some(true) {
                 let mut letters = Vec::new();
                 for (index, offset) in &batch.letters {
                     let partition = TopicPartition::new(topic, *index);
@@ -216,7 +224,10 @@ impl Redrive {
                         letters.extend(self.letters.restore(record).await?.ok());
                     }
                 }
-                stored = self.rounds.repeat(&plan, batch, &letters).await?;
+                stored = self
+                    .rounds
+                    .repeat(&plan, batch, &letters, is_stored.is_some())
+                    .await?;
             }
             stored
                 .into_iter()
@@ -257,16 +268,12 @@ impl Redrive {
         Ok(false)
     }
 
-    /// Ends a run after a step that has returned `true`. A run that is dropped instead leaves its
-    /// last round to the next one.
+    /// Stores which letters were sent. It must follow a step that has succeeded. A run that is dropped
+    /// without it leaves its last round to the next run.
     ///
     /// # Errors
     /// If the journal cannot be written.
-    pub async fn stop(mut self) -> Result<(), RedriveError> {
-        self.store_outcome().await
-    }
-
-    async fn store_outcome(&mut self) -> Result<(), RedriveError> {
+    pub async fn store_outcome(&mut self) -> Result<(), RedriveError> {
         if self.mode == Mode::Preview || self.journal.plan().is_none() {
             return Ok(());
         }
@@ -330,6 +337,8 @@ impl Redrive {
                         letters
                             .iter()
                             .for_each(|letter| self.summary.fail(&letter.record, &reason));
+                        // The next run might be unable to find out that nothing was stored.
+                        self.store_outcome().await?;
                     }
                 }
             }

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use crate::RedriveError;
 use crate::journal::{Journal, Plan, PlannedBatch};
 use crate::letters::{Letter, Position, SOURCE_HEADER, is_lasting, source_name};
 use crate::reader::{Reader, failure};
+use crate::{ROUND_BYTES_MAX, RedriveError};
 use milena_client::{Admin, ClientError, IsolationLevel, OffsetSpec};
 use milena_wire::CollectTree as _;
 use milena_wire::model::{ErrorCode, Offset, ProducerEpoch, ProducerId, Timestamp, TopicPartition};
-use milena_wire::record::BatchBuilder;
+use milena_wire::record::{BatchBuilder, Codec};
 
 /// What has become of a batch.
 pub(crate) enum Outcome {
@@ -144,21 +144,27 @@ impl Rounds {
             ProducerEpoch(plan.producer_epoch),
         );
         let mut batch = BatchBuilder::new().producer(id, epoch, 0);
+        // Its producer may have compressed it to fit.
+        if matches!(letters, [letter] if letter.record.memory_bytes() > ROUND_BYTES_MAX) {
+            batch = batch.codec(Codec::Gzip);
+        }
         let now = (self.now)();
         letters
             .iter()
             .for_each(|letter| letter.append_to(&mut batch, now));
-        batch.build().expect(
-            "the batch has records, is not compressed, and is about as small as a fetched one",
-        )
+        batch
+            .build()
+            .expect("the batch has records, and is about as small as a fetched one")
     }
 
     /// Sends the `letters` that remain of a planned batch again. Returns those that its partition has now.
+    /// `is_absent` says that a search has not found the batch.
     pub(crate) async fn repeat(
         &self,
         plan: &Plan,
         planned: &PlannedBatch,
         letters: &[Letter],
+        is_absent: bool,
     ) -> Result<Vec<Position>, RedriveError> {
         let Some(first) = letters.first() else {
             return Ok(Vec::new());
@@ -179,9 +185,9 @@ impl Rounds {
                 Outcome::Stored => Ok(letters.iter().map(Letter::position).collect()),
                 // The interrupted run may have had other permissions.
                 Outcome::Denied(cause)
-                    if cause.code() == Some(ErrorCode::TopicAuthorizationFailed) =>
+                    if !is_absent && cause.code() == Some(ErrorCode::TopicAuthorizationFailed) =>
                 {
-                    Err(failure(&first.destination, cause))
+                    Err(RedriveError::Unverifiable(first.destination.clone()))
                 }
                 Outcome::RecordsRejected(_) | Outcome::Denied(_) => Ok(Vec::new()),
             },
@@ -190,13 +196,13 @@ impl Rounds {
 }
 
 /// Searches the partition of a planned batch for it, because a leader forgets a producer after a day.
-/// Returns `false` if the partition cannot be read.
+/// Returns `None` if the partition cannot be read.
 pub(crate) async fn is_stored(
     reader: &mut Reader,
     plan: &Plan,
     batch: &PlannedBatch,
     topic: &str,
-) -> Result<bool, RedriveError> {
+) -> Result<Option<bool>, RedriveError> {
     let partition = TopicPartition::new(&*batch.topic, batch.partition);
     let names = Vec::from_iter(
         batch
@@ -218,7 +224,7 @@ pub(crate) async fn is_stored(
         Ok(false)
     };
     match search.await {
-        Err(RedriveError::Partition { cause, .. }) if is_lasting(&cause) => Ok(false),
-        result => result,
+        Err(RedriveError::Partition { cause, .. }) if is_lasting(&cause) => Ok(None),
+        result => result.map(Some),
     }
 }

@@ -126,3 +126,15 @@ fn a_round_with_an_unknown_outcome_is_completed_without_duplicates() {
         assert_eq!(office.jobs(), "1\t1\n1\t2\n");
     }
 }
+
+#[test]
+fn an_interrupted_round_for_a_forbidden_topic_does_not_block_later_runs() {
+    let office = Office::new();
+    office.write("__dlq.errors.", &[(0, "1")]);
+    let failure = |error| RequestFailure::new("Produce", error);
+    office.fail(failure(ErrorCode::UnknownServerError));
+    office.run(SEND).expect(1, &["Repeat the command"]);
+    office.fail(failure(ErrorCode::TopicAuthorizationFailed).times(2));
+    office.run(SEND).expect(1, &["1 letter cannot be sent"]);
+    office.run(SEND).expect(0, &["Sent 1 letter"]);
+}

@@ -71,7 +71,7 @@ impl From<RedriveError> for PageError {
     fn from(error: RedriveError) -> PageError {
         match error {
             RedriveError::Client(error) => error.into(),
-            error => PageError::Unavailable(format::sentence(&error.to_string())),
+            error => PageError::Invalid(format::sentence(&error.to_string())),
         }
     }
 }
@@ -89,17 +89,20 @@ async fn step(cx: &Context, redrive: &mut Redrive, filter: &Filter) -> Result<bo
 }
 
 pub(crate) async fn form(cx: &Context) -> Result<Page> {
-    let search = html! { form.card.toolbar role="search" {
+    let search = html! { div.card.toolbar role="search" {
         (widgets::hidden(cx, &["topic"]))
         (field(cx, "field", "Filter").example("time > 2h and customer.id = 4").input("search"))
         (field(cx, "q", "Containing").input("search"))
-        button { "Preview" }
+        button formmethod="get" { "Preview" }
     } };
     let is_running = Runs::find(cx).is_ok_and(|run| run.result.borrow().is_none());
     let body = html! {
         @if is_running { p.notice.plain { "Letters are being sent. " a href=(progress_url(cx)) { "Show the progress" } } }
-        (search)
-        (preview(cx).await.unwrap_or_else(|error| widgets::error_notice(&error)))
+        // One form, so that a run never ignores a filter that is on the screen.
+        form.unboxed method="post" {
+            (search)
+            (preview(cx).await.unwrap_or_else(|error| widgets::error_notice(&error)))
+        }
     };
     Ok(subpage(cx, "Send dead letters back", body))
 }
@@ -128,9 +131,18 @@ async fn preview(cx: &Context) -> Result<Markup> {
         @if !is_complete { p.notice.plain { "This preview covers the first " (percent(summary)) "% of the topic. A run covers all of it." } }
         (results(summary, Mode::Preview))
         @if cx.is_writable() && (summary.total() > 0 || !is_complete) {
-            (widgets::form(&fields, "Send back", &link("/topic/records", &[("topic", cx.params.get("topic"))])))
+            div.card.form {
+                input type="hidden" name="previewed" value=(selection(cx));
+                (fields)
+                div.actions { button.primary { "Send back" } }
+            }
         }
     })
+}
+
+/// Returns a text that changes with any filter.
+fn selection(cx: &Context) -> String {
+    link("", &FILTERS.map(|name| (name, cx.params.get(name))))
 }
 
 fn percent(summary: &Summary) -> u64 {
@@ -165,6 +177,11 @@ fn progress_url(cx: &Context) -> String {
 }
 
 pub(crate) async fn start(cx: &Context) -> Result<String> {
+    if cx.params.get("previewed") != selection(cx) {
+        return Err(PageError::invalid(
+            "The filter has changed, so nothing was sent. Check this preview first.",
+        ));
+    }
     let rate: Option<NonZeroU32> = cx.params.optional_number("rate")?;
     let filter = Filter::of(cx)?;
     let permit = stream_permit(cx)?;
@@ -185,7 +202,7 @@ pub(crate) async fn start(cx: &Context) -> Result<String> {
                 let has_more = step(&cx, &mut redrive, &filter).await;
                 run.summary.replace(redrive.summary().clone());
                 if !has_more? || run.should_stop.get() {
-                    return Ok(redrive.stop().await?);
+                    return Ok(redrive.store_outcome().await?);
                 }
                 tokio::task::yield_now().await;
             }

@@ -7,6 +7,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::SharePartition;
+use super::delays::Wait;
 use super::window::{State, Status, count};
 use milena_wire::model::{Moment, Offset};
 use milena_wire::protocol::share_fetch::AcquiredRange;
@@ -200,7 +201,7 @@ impl SharePartition {
         let span = self
             .window
             .span_at(offset)
-            .filter(|span| span.status.wait.is_some());
+            .filter(|span| matches!(span.status.wait, Some(Wait::Scheduled(_))));
         span.map_or(0, |span| span.offsets.end - offset)
     }
 
@@ -249,6 +250,7 @@ impl SharePartition {
                         member: Arc::clone(member),
                         expires,
                     };
+                    status.wait = None;
                     if status.delivery_count == 0 {
                         status.first_delivery_size = range.count();
                     }

@@ -17,13 +17,14 @@ const MINUTE_MS: u64 = 60 * SECOND_MS;
 const HOUR_MS: u64 = 60 * MINUTE_MS;
 /// A wait ends at the next multiple of this time.
 const ROUNDING_MS: u64 = 100;
-/// A record that is due after more than the first time is examined again at the previous multiple of
-/// the second. Records with one delay therefore take at most about 700 spans, at any rate.
-const WHEELS_MS: [(u64, u64); 4] = [
-    (30 * 24 * HOUR_MS, 30 * 24 * HOUR_MS),
+/// A record that is due after more than the first time is examined again one to two of the second time
+/// before that. Records with one delay therefore take at most about 700 spans.
+const WHEELS_MS: [(u64, u64); 5] = [
+    (60 * 24 * HOUR_MS, 30 * 24 * HOUR_MS),
     (24 * HOUR_MS, 6 * HOUR_MS),
     (30 * MINUTE_MS, 10 * MINUTE_MS),
     (20 * SECOND_MS, 10 * SECOND_MS),
+    (2 * SECOND_MS, SECOND_MS),
 ];
 
 /// The delay before a record is delivered again.
@@ -53,13 +54,20 @@ impl Backoff {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Wait {
     Backoff(Moment),
+    /// The record is examined again at this time.
     Scheduled(Moment),
+    /// The next acquisition examines the record, which is known not to be due before this time.
+    Unexamined(Moment),
 }
 
 impl Wait {
     pub(super) fn end(self) -> Moment {
-        let (Wait::Backoff(end) | Wait::Scheduled(end)) = self;
+        let (Wait::Backoff(end) | Wait::Scheduled(end) | Wait::Unexamined(end)) = self;
         end
+    }
+
+    pub(super) fn prevents_acquisition(self) -> bool {
+        !matches!(self, Wait::Unexamined(_))
     }
 }
 
@@ -67,20 +75,37 @@ fn round_up(time: Moment, step_ms: u64) -> Moment {
     Moment(time.0.div_ceil(step_ms).saturating_mul(step_ms))
 }
 
+/// Returns the step in which a record's time is rounded down, unless it is due soon.
+fn wheel_step_ms(due: Moment, now: Moment) -> Option<u64> {
+    let delay_ms = due.0.saturating_sub(now.0);
+    let wheel = WHEELS_MS.iter().find(|(above_ms, _)| delay_ms > *above_ms);
+    wheel.map(|(_, step_ms)| *step_ms)
+}
+
 /// Returns when a record that is due in the future is examined again.
 pub fn wake_time(due: Moment, now: Moment) -> Moment {
-    let delay_ms = due.0.saturating_sub(now.0);
-    match WHEELS_MS.iter().find(|(above_ms, _)| delay_ms > *above_ms) {
-        Some((_, step_ms)) => Moment(due.0 / step_ms * step_ms),
+    match wheel_step_ms(due, now) {
+        Some(step_ms) => Moment((due.0 / step_ms - 1) * step_ms),
         None => round_up(due, ROUNDING_MS),
     }
+}
+
+/// Whether a record can share a wait that is one step longer than its own. The batches of several
+/// producers are slightly out of order, and would otherwise alternate between two waits.
+fn may_share(wake: Moment, due: Moment, now: Moment) -> bool {
+    let step_ms = wheel_step_ms(due, now).unwrap_or(ROUNDING_MS);
+    wake.0 == wake_time(due, now).0.saturating_add(step_ms)
 }
 
 impl SharePartition {
     /// Lets the acquirable records within `offsets` wait, because none of them is due before `due`.
     /// Returns whether the window covers all of them.
     pub(super) fn defer(&mut self, mut offsets: Range<Offset>, due: Moment, now: Moment) -> bool {
-        let mut wake = wake_time(due, now);
+        let previous = self.window.span_at(offsets.start + -1);
+        let mut wake = match previous.and_then(|span| span.status.wait) {
+            Some(Wait::Scheduled(wake)) if may_share(wake, due, now) => wake,
+            _ => wake_time(due, now),
+        };
         if self.may_extend() {
             let wait = Some(Wait::Scheduled(wake));
             self.window.extend_to(
@@ -149,6 +174,9 @@ impl SharePartition {
     /// Ends the waits that are over.
     pub(super) fn end_waits(&mut self, now: Moment) {
         for (_, status) in self.window.statuses_mut() {
+            if let Some(Wait::Scheduled(wake)) = status.wait.filter(|wait| wait.end() <= now) {
+                status.wait = self.earliest_due.get(&wake).copied().map(Wait::Unexamined);
+            }
             status.wait.take_if(|wait| wait.end() <= now);
         }
         self.earliest_due.retain(|wake, _| *wake > now);
@@ -173,6 +201,10 @@ impl SharePartition {
                 Some(Wait::Scheduled(wake)) => {
                     waiting.scheduled += count(&span.offsets);
                     next_due = earlier(next_due, self.earliest_due.get(&wake).copied());
+                }
+                Some(Wait::Unexamined(due)) => {
+                    waiting.scheduled += count(&span.offsets);
+                    next_due = earlier(next_due, Some(due));
                 }
                 None if span.status.is_finished() => {}
                 None => first_ready = first_ready.or(Some(span.offsets.start)),

@@ -83,7 +83,7 @@ impl Status {
     pub(super) fn is_acquirable(&self) -> bool {
         self.state == State::Available
             && self.durability == Durability::Stored
-            && self.wait.is_none()
+            && !self.wait.is_some_and(Wait::prevents_acquisition)
     }
 
     /// Whether `member` holds the record's lock.

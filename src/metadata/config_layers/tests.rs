@@ -125,7 +125,12 @@ fn a_scheduled_topic_inherits_neither_compaction_nor_the_append_time() {
     let image = image(&[(Topic, "t", "milena.share.scheduled", "true")]);
     for (topic, inherits) in [("t", false), ("other", true)] {
         let settings = TopicSettings::resolve(&image, &tables, BrokerId(1), topic);
-        assert_eq!([settings.compacts, settings.log_append_time], [inherits; 2]);
+        let effects = [
+            settings.compacts,
+            !settings.deletes,
+            settings.log_append_time,
+        ];
+        assert_eq!(effects, [inherits; 3]);
     }
 }
 

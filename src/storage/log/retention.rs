@@ -16,6 +16,10 @@ use milena_wire::model::{Offset, Timestamp};
 
 use super::{Log, LogReader, unless_transient};
 
+/// Timestamps up to this far ahead cause no warning. Topics accept them by default, for scheduled
+/// records too.
+const USUAL_LEAD_MS: i64 = 3_600_000;
+
 /// The number of segments removed from the view at once. Each removal shifts the remaining ones.
 const REMOVAL_CHUNK: usize = 256;
 
@@ -366,7 +370,9 @@ impl Log {
         let is_future = largest.is_some_and(|largest| largest > now);
         if is_future && retention.is_local {
             largest = segment.modified;
-        } else if is_future && !std::mem::replace(&mut self.warned_future_timestamp, true) {
+        } else if largest.is_some_and(|largest| largest.0 > now.0.saturating_add(USUAL_LEAD_MS))
+            && !std::mem::replace(&mut self.warned_future_timestamp, true)
+        {
             log::warn!(
                 "{}: segment {} has a record whose timestamp is in the future, and is retained until retention.ms after that time",
                 self.directory().display(),

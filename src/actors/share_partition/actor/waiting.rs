@@ -55,11 +55,11 @@ impl WaitingReport {
 
     fn problem(&self) -> Problem {
         let message = format!(
-            "the records of {} have too many different times, so the share group {} receives later ones late",
+            "the records of {} alternate between too many different times, so the share group {} can receive later ones late",
             self.name.topic,
             shown(&self.group)
         );
-        let advice = "use one topic for each delay, add partitions, or raise the group's share.partition.max.record.locks";
+        let advice = "use one topic for each delay and another for records without one, add partitions, or raise the group's share.partition.max.record.locks";
         Problem::new(Severity::Warning, Kind::Schedule, message, advice)
             .about(format_args!(
                 "{} in {}",

@@ -97,9 +97,12 @@ fn a_loaded_backoff_starts_with_the_leadership() {
 
 #[test]
 fn any_number_of_records_with_one_delay_waits_and_arrives_on_time() {
-    const RECORDS: i64 = 20_000;
-    let due_ms = |offset: i64| 60_000 + offset as u64 * 370;
-    let mut fixture = Fixture::new(SCHEDULED);
+    const RECORDS: i64 = 800;
+    let due_ms = |offset: i64| 60_000 + offset as u64 * 3_070;
+    let mut fixture = Fixture::new(DeliveryConfig {
+        record_locks_max: 300,
+        ..SCHEDULED
+    });
     assert_eq!(fixture.drain(RECORDS, due_ms), [0; 0]);
     let waiting = fixture.waiting();
     assert_eq!((waiting.scheduled, waiting.is_full), (RECORDS, false));
@@ -112,6 +115,36 @@ fn any_number_of_records_with_one_delay_waits_and_arrives_on_time() {
         }
     }
     assert_eq!(fixture.partition.start_offset(), Offset(RECORDS));
+}
+
+#[test]
+fn the_interleaved_records_of_several_producers_share_their_waits() {
+    const RECORDS: i64 = 4_000;
+    let due_ms = |offset: i64| 18_000 + offset as u64 * 5 - offset as u64 % 3 * 40;
+    let mut fixture = Fixture::new(DeliveryConfig {
+        record_locks_max: 100,
+        ..SCHEDULED
+    });
+    fixture.drain(RECORDS, due_ms);
+    assert_eq!(fixture.waiting().scheduled, RECORDS);
+    while let Some(wake) = fixture.partition.next_timeout() {
+        fixture.advance_to(wake.0);
+        for offset in fixture.drain(RECORDS, due_ms) {
+            assert!((due_ms(offset)..due_ms(offset) + 200).contains(&wake.0));
+        }
+        assert!(!fixture.waiting().is_full);
+    }
+    assert_eq!(fixture.partition.start_offset(), Offset(RECORDS));
+}
+
+#[test]
+fn records_count_as_scheduled_until_they_are_due_although_nobody_fetches() {
+    let mut fixture = Fixture::new(SCHEDULED);
+    fixture.drain(10, |_| 45_000);
+    for (now_ms, scheduled) in [(44_999, 10), (45_000, 0)] {
+        fixture.advance_to(now_ms);
+        assert_eq!(fixture.waiting().scheduled, scheduled);
+    }
 }
 
 #[test]
