@@ -2,8 +2,8 @@
 //!
 //! The records stay in the Archiving state meanwhile, so a new leader writes them again: a dead
 //! letter can be duplicated. An unavailable topic is retried without limit. If the topic can never
-//! take the letters, they are dropped, as in Kafka, and the health check says so. A letter that it rejects does not
-//! affect the others.
+//! take the letters, they are dropped, as in Kafka, and the health check says so. A letter that it
+//! rejects does not affect the others.
 
 use std::sync::Arc;
 use std::time::Duration;
