@@ -2,8 +2,8 @@
 //! dry run of an unclean election.
 //!
 //! The request is a version of the node request, so a broker that does not know it returns
-//! UNSUPPORTED_VERSION and keeps the connection. Invariant: the status of the cluster needs the same permissions as
-//! DescribeLogDirs and AlterReplicaLogDirs, which also name the partitions of all topics.
+//! UNSUPPORTED_VERSION and keeps the connection. Invariant: the status of the cluster needs the same
+//! permissions as DescribeLogDirs and AlterReplicaLogDirs, which also name the partitions of all topics.
 
 use std::rc::Rc;
 
