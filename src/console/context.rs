@@ -39,7 +39,7 @@ impl Context {
             path: self.path.clone(),
             params: Params::default(),
             audited: RefCell::default(),
-            schemas: Schemas::default(),
+            schemas: Default::default(),
         }
     }
 
