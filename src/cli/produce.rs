@@ -191,21 +191,22 @@ impl ProduceArguments {
         properties_of(self.reader_config.as_deref(), &given)
     }
 
-    /// A user who may not read the topic's configuration leaves the check to the broker.
+    /// A user who may not read the topic's configuration gets a warning instead.
     async fn check_delay(&self, session: &Session) -> Done {
         let Some(delay) = self.delay else {
             return Ok(());
         };
         crate::consume::require_topic(session, &self.topic).await?;
         let topic = ConfigResource::new(ConfigResourceType::Topic, &self.topic);
-        for config in session
-            .admin
-            .describe_configs(vec![topic])
-            .await?
-            .into_values()
-            .flatten()
-        {
-            schedule::check_delay(&config, delay).map_err(|error| format!("--delay: {error}"))?;
+        let described = session.admin.describe_configs(vec![topic]).await?;
+        for config in described.into_values() {
+            match config {
+                Ok(config) => schedule::check_delay(&config, delay)
+                    .map_err(|error| format!("--delay: {error}"))?,
+                Err(error) => warn(&format!(
+                    "--delay has no effect unless the topic has milena.share.scheduled=true, which cannot be checked: {error}"
+                )),
+            }
         }
         Ok(())
     }
