@@ -1,6 +1,6 @@
 //! Records as CSV, as spreadsheets open and save it.
 //!
-//! Invariant: a file that [`columns`] has written is read by [`table`] as the same keys, headers and
+//! Invariant: a file that `columns` has written is read by `table` as the same keys, headers and
 //! JSON values, apart from their whitespace and the order of their members.
 
 pub mod cell;
