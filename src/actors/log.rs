@@ -72,9 +72,13 @@ pub(crate) enum Ownership {
 enum Queued {
     Append(AppendToLog),
     Marker(AppendMarker),
+    /// Returns the markers that take its place.
+    Markers(FindMarkers),
     Step(Step),
     Other(Box<dyn FnOnce(&mut Log) + Send>),
 }
+
+type FindMarkers = Box<dyn FnOnce(&Log) -> Vec<AppendMarker> + Send>;
 
 /// Starts an operation that needs exclusive use of the log.
 type Begin = Box<dyn FnOnce(&mut LogActor, &mut Context<LogActor>)>;
@@ -100,6 +104,8 @@ pub struct LogActor {
     pub(crate) leadership: Option<Leadership>,
     /// Whether it leads a mirror partition, and so appends like a follower.
     is_mirroring: bool,
+    /// If the partition has been restored: the last leader epoch before its deletion.
+    pub(crate) restored_from: Option<LeaderEpoch>,
     pub(crate) switching: Switching,
     pub(crate) device: Arc<Device>,
     pub(crate) config: Arc<LogConfig>,
@@ -147,6 +153,7 @@ impl LogActor {
             partition: None,
             leadership: None,
             is_mirroring: false,
+            restored_from: None,
             switching: Switching::default(),
             device,
             config,
@@ -235,9 +242,12 @@ impl LogActor {
             }
             (log, done, queue)
         };
-        let threads = self.device.threads().clone();
-        let job = async move { threads.run(job).await }.into_actor(self);
-        ctx.spawn(job.map(|result, actor, ctx| match result {
+        let device = Arc::clone(&self.device);
+        let job = async move {
+            device.space().removal().await;
+            device.threads().run(job).await
+        };
+        ctx.spawn(job.into_actor(self).map(|result, actor, ctx| match result {
             Ok((log, done, rest)) => {
                 for queued in rest.into_iter().rev() {
                     actor.queue.push_front(queued);
@@ -487,6 +497,11 @@ fn step(
                 let result = log.append_marker_as_leader(batch, is_raised, marker.epoch, now);
                 vec![Done::Written(written(log, marker, result, gauges))]
             }
+            Some(Queued::Markers(markers)) => {
+                let markers = markers(log).into_iter().rev();
+                markers.for_each(|marker| queue.push_front(Queued::Marker(marker)));
+                Vec::new()
+            }
             Some(Queued::Step(step)) => vec![Done::StepResult(step(log))],
             Some(Queued::Other(action)) => {
                 action(log);
@@ -533,7 +548,7 @@ fn step(
         .drain(..results.len())
         .filter_map(|queued| match queued {
             Queued::Append(append) => Some(append),
-            Queued::Marker(_) | Queued::Step(_) | Queued::Other(_) => None,
+            _ => None,
         })
         .zip(results)
         .map(|(append, result)| Done::Written(written(log, append, result, gauges)))
@@ -746,6 +761,7 @@ impl Handler<ChangeRole> for LogActor {
                 StepResult::Led(epoch, log.log_end_offset())
             };
             self.take_step(false, Box::new(lead), ctx);
+            self.abort_interrupted_transactions(leadership, ctx);
         }
     }
 }

@@ -7,6 +7,7 @@
 
 pub mod assignment;
 mod checkpoints;
+pub mod copies;
 pub(crate) mod loader;
 pub mod log_end_reporter;
 mod maintenance;

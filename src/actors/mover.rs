@@ -7,7 +7,7 @@
 mod move_task;
 pub(crate) mod switch;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use crate::log_dir::reporter::Assign;
 use crate::runtime::clock::Clock;
 use crate::runtime::panic_watch::PanicWatch;
 use milena_replication::PartitionKey;
-use milena_wire::model::{TopicPartition, Uuid};
+use milena_wire::model::{TopicId, TopicPartition, Uuid};
 
 use crate::runtime::byte_throttle::ByteThrottle;
 pub use crate::runtime::byte_throttle::RateSource;
@@ -92,7 +92,11 @@ pub struct UnfinishedCopy {
 /// has a replica on this broker.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub struct Resume(pub Vec<(UnfinishedCopy, Option<PartitionKey>)>);
+pub struct Resume {
+    pub copies: Vec<(UnfinishedCopy, Option<PartitionKey>)>,
+    /// The topics that are known to have been deleted. Their copies are removed.
+    pub deleted: Arc<BTreeSet<TopicId>>,
+}
 
 /// Stops all moves, and replies when they have ended. The copies stay on disk for the next start.
 #[derive(Debug, Clone, Copy, Message)]
@@ -259,14 +263,12 @@ impl Handler<MoveReplicas> for Mover {
 impl Handler<Resume> for Mover {
     type Result = ();
 
-    fn handle(&mut self, Resume(left): Resume, ctx: &mut Context<Self>) {
-        for (UnfinishedCopy { name, dir, path }, key) in left {
+    fn handle(&mut self, Resume { copies, deleted }: Resume, ctx: &mut Context<Self>) {
+        for (UnfinishedCopy { name, dir, path }, key) in copies {
             let dirs = Arc::clone(&self.context.dirs);
-            let (Some(key), Some(to)) = (key, dirs.at(&dir)) else {
-                log::warn!(
-                    "ignoring {}, which belongs to no partition of this broker",
-                    path.display()
-                );
+            let Some(to) = dirs.at(&dir) else { continue };
+            let Some(key) = key else {
+                move_task::remove_if_deleted(to, path, Arc::clone(&deleted));
                 continue;
             };
             match dirs.open_log(&name) {

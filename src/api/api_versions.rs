@@ -6,6 +6,7 @@ use super::gateway::{Gateway, StaticConfig};
 use super::request_context::RequestContext;
 use super::table;
 use crate::connection::ClientSoftware;
+use crate::data::produce::renamed_topics::offer_version;
 use milena_metadata::Image;
 use milena_metadata::controller::FEATURES;
 use milena_wire::message;
@@ -47,17 +48,21 @@ pub(super) async fn handle(
             version: request.client_software_version.as_str().into(),
         });
     }
+    let image = gateway.image.load();
     let mut response = message!(ApiVersionsResponse {
         api_keys: table::API_TABLE
             .iter()
             .map(|row| {
                 let mut api = advertised(row);
                 api.max_version = row.max_with(gateway.config.has_two_phase_commit);
+                if row.key == api_key::PRODUCE {
+                    api.max_version = offer_version(&image, &context.connection, api.max_version);
+                }
                 api
             })
             .collect(),
     });
-    add_features(&gateway.image.load(), version, &mut response);
+    add_features(&image, version, &mut response);
     response
 }
 

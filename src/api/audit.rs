@@ -5,6 +5,7 @@
 
 mod changes;
 mod classes;
+mod own_requests;
 mod security_changes;
 #[cfg(test)]
 mod tests;
@@ -12,6 +13,8 @@ mod tests;
 use std::sync::Arc;
 
 use serde_json::{Map, Value, json};
+
+pub(crate) use own_requests::PendingChange;
 
 use crate::connection::Connection;
 use crate::errors::refusal_code;

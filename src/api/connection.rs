@@ -67,6 +67,8 @@ pub struct Connection {
     pub(super) is_waiting: Cell<bool>,
     /// The topics in which a batch may have been deferred, which later ones must not overtake.
     pub(super) producer_admission: RefCell<ProducerAdmission>,
+    /// Whether ApiVersions has offered a version of Produce with topic ids.
+    pub(super) may_produce_by_id: Cell<bool>,
     /// Whether a compute thread has the batches of a Produce request, which no other may overtake.
     pub(super) is_validating: Cell<bool>,
     pub(super) affinity: RefCell<Affinity>,
@@ -101,6 +103,7 @@ impl Connection {
             is_node: Cell::new(false),
             is_waiting: Cell::new(false),
             producer_admission: RefCell::default(),
+            may_produce_by_id: Cell::new(false),
             is_validating: Cell::new(false),
             affinity: RefCell::default(),
             fetch_session: Cell::new(0),

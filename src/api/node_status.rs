@@ -1,5 +1,5 @@
-//! Serves the requests behind `milena cluster health`, the commands for stray directories and the
-//! dry run of an unclean election.
+//! Serves the requests behind `milena cluster health`, the commands for stray directories and for
+//! deleted topics, and the dry run of an unclean election.
 //!
 //! The request is a version of the node request, so a broker that does not know it returns
 //! UNSUPPORTED_VERSION and keeps the connection. Invariant: the status of the cluster needs the same
@@ -9,16 +9,16 @@ use std::rc::Rc;
 
 use serde_json::json;
 
-use crate::audit;
+use crate::admin::deleted_topics;
+use crate::audit::PendingChange;
 use crate::errors::ApiError;
 use crate::gateway::Gateway;
 use crate::handler::REQUEST_TIMEOUT;
 use crate::request_context::{Operation, RequestContext, Resource, authorize, authorize_quietly};
 use crate::security::access::{explain_access, is_about_sender};
-use milena_metadata::controller;
+use milena_metadata::controller::{self, RetentionChange};
 use milena_net::{LocalBoxFuture, Reply};
 use milena_quorum::node_request::{Refused, respond};
-use milena_telemetry::audit::PendingEvent;
 use milena_wire::model::ErrorCode;
 use milena_wire::model::health::{StatusRequest, WaitingRecords};
 use milena_wire::protocol::RequestHead;
@@ -34,6 +34,8 @@ pub(crate) fn serve(
     let id = head.correlation_id;
     let mut pending = None;
     let response = admit(context, &head.body).and_then(|request| {
+        pending = PendingChange::begin(gateway, context, &request);
+        let change = |change| deleted_topics::submit(Rc::clone(gateway), change);
         match request {
             StatusRequest::PlanElections(topic) => {
                 return Ok(plan_elections(Rc::clone(gateway), topic));
@@ -46,13 +48,17 @@ pub(crate) fn serve(
                 let answer = json!(waiting_records(gateway, context, &group)?).to_string();
                 return Ok(Box::pin(std::future::ready(Ok(answer.into_bytes()))));
             }
-            StatusRequest::RemoveStray(_) | StatusRequest::StartScrub(_) => {
-                pending = Some(audit::begin(context, json!(request)));
+            StatusRequest::UndeleteTopic(undeletion) => {
+                return Ok(change(RetentionChange::Undelete(undeletion)));
             }
+            StatusRequest::PurgeTopic(id) => return Ok(change(RetentionChange::Purge(id))),
             StatusRequest::Staleness
             | StatusRequest::Health
             | StatusRequest::Versions
             | StatusRequest::ListStrays
+            | StatusRequest::ListDeletedTopics(_)
+            | StatusRequest::RemoveStray(_)
+            | StatusRequest::StartScrub(_)
             | StatusRequest::ScrubStatus => {}
         }
         let source = gateway.reports.as_ref();
@@ -61,11 +67,8 @@ pub(crate) fn serve(
     });
     Box::pin(async move {
         let result = async { response?.await }.await;
-        if let Some(PendingEvent { event, .. }) = &mut pending {
-            match &result {
-                Ok(_) => event.conclude(ErrorCode::None, None),
-                Err(refused) => event.conclude(refused.code, Some(&refused.reason)),
-            }
+        if let Some(pending) = pending {
+            pending.finish(result.as_ref().err());
         }
         respond(id, result)
     })
@@ -131,11 +134,15 @@ fn admit(context: &RequestContext, body: &[u8]) -> Result<StatusRequest, Refused
         | StatusRequest::Versions
         | StatusRequest::ListStrays
         | StatusRequest::ScrubStatus
+        | StatusRequest::ListDeletedTopics(_)
         | StatusRequest::PlanElections(_) => (
             Operation::Describe,
             "the request needs Describe on the cluster",
         ),
-        StatusRequest::RemoveStray(_) | StatusRequest::StartScrub(_) => {
+        StatusRequest::RemoveStray(_)
+        | StatusRequest::StartScrub(_)
+        | StatusRequest::UndeleteTopic(_)
+        | StatusRequest::PurgeTopic(_) => {
             (Operation::Alter, "the request needs Alter on the cluster")
         }
     };

@@ -10,6 +10,7 @@ mod brokers;
 mod call;
 mod configs;
 mod delegation_tokens;
+mod deleted_topics;
 mod explanations;
 mod features;
 mod groups;

@@ -16,6 +16,8 @@ mod builders;
 pub(crate) mod cluster;
 mod consumer;
 #[doc(hidden)]
+pub mod deleted_topics;
+#[doc(hidden)]
 pub mod deserializer;
 mod error;
 mod group_offsets;

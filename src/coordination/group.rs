@@ -131,10 +131,13 @@ impl Group {
                 step
             }
             Request::Share(request) => self.handle_share(now, request, ticket, topics),
-            Request::CommitOffsets(request) => self.commit_offsets(now, &request, ticket).widen(),
-            Request::FetchOffsets(request) => {
-                Step::reply(ticket, Reply::FetchOffsets(self.fetch_offsets(&request)))
+            Request::CommitOffsets(request) => {
+                self.commit_offsets(now, &request, ticket, topics).widen()
             }
+            Request::FetchOffsets(request) => Step::reply(
+                ticket,
+                Reply::FetchOffsets(self.fetch_offsets(&request, topics)),
+            ),
             Request::DeleteOffsets(requested) => self.delete_offsets(&requested, ticket).widen(),
             Request::DescribeClassic => {
                 Step::reply(ticket, Reply::DescribeClassic(self.describe_classic()))
@@ -227,12 +230,7 @@ impl Group {
             .map(Membership::interests)
             .unwrap_or_default();
         let topics = &mut interests.topics;
-        topics.extend(
-            self.offsets
-                .topics()
-                .chain(self.offsets.pending_topics())
-                .cloned(),
-        );
+        topics.extend(self.offsets.names().cloned());
         topics.sort();
         topics.dedup();
         topics.shrink_to_fit();

@@ -20,6 +20,15 @@ pub struct TopicMetadata {
 pub trait Topics {
     fn by_name(&self, name: &str) -> Option<TopicMetadata>;
     fn by_id(&self, id: &TopicId) -> Option<TopicMetadata>;
+    /// Returns the name under which groups keep their state for a topic: its own, or its
+    /// [alias](milena_wire::model::deleted_topics::alias) while it is deleted and can be restored.
+    fn state_name(&self, id: &TopicId) -> Option<Arc<str>> {
+        self.by_id(id).map(|topic| topic.name)
+    }
+    /// Returns the topic that was last deleted under a name, if it can be or has been restored.
+    fn last_deleted_as(&self, _name: &str) -> Option<TopicId> {
+        None
+    }
     /// Calls `visit` with the name of every topic.
     fn for_each_name(&self, visit: &mut dyn FnMut(&Arc<str>));
     /// Like [`Topics::for_each_name`], but may skip the names that do not start with `prefix`.

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use rpds::{HashTrieMapSync, RedBlackTreeMapSync};
 
 use crate::controller::{RECORDS_VERSION, records_level};
+use crate::deleted_topics::is_retention_key;
 use crate::image::Image;
 use crate::refusal::Refusal;
 use crate::share_settings::{DELAYS_LEVEL, is_delay_key};
@@ -15,7 +16,7 @@ use crate::topic_policy;
 use milena_security::identity::{GROUP, Groups};
 use milena_security::principal::USER;
 use milena_security::{Acl, Principal, acl_host};
-use milena_wire::model::shown;
+use milena_wire::model::{deleted_topics, shown};
 
 /// The level of [`RECORDS_VERSION`] that these rules require.
 pub const RULES_LEVEL: i16 = 5;
@@ -145,6 +146,7 @@ pub fn admit_keys<'a>(
     keys.try_for_each(|key| match key {
         _ if is_rule_key(key) => require_level(image, key, (RULES_LEVEL, "0.3")),
         _ if is_delay_key(key) => require_level(image, key, (DELAYS_LEVEL, "0.4")),
+        _ if is_retention_key(key) => require_level(image, key, (deleted_topics::LEVEL, "0.4")),
         _ => Ok(()),
     })
 }

@@ -208,7 +208,7 @@ impl<'a> ConfigLayers<'a> {
     }
 
     /// The topic keys to describe. Internal keys are left out unless the topic sets them, as in
-    /// Kafka, and so are Confluent's, the protection from deletion and the schedule.
+    /// Kafka, and so are Confluent's and Milena's keys for deletion and for the schedule.
     pub fn described_topic_keys(&self) -> impl Iterator<Item = &'static ConfigKey> {
         self.tables.topic.iter().filter(|key| {
             let is_set = self
@@ -217,6 +217,7 @@ impl<'a> ConfigLayers<'a> {
             let prefixes = [
                 "internal.",
                 "confluent.",
+                "milena.deleted.",
                 "milena.deletion.",
                 "milena.share.",
             ];

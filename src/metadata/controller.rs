@@ -13,6 +13,7 @@ mod candidates;
 mod capacity;
 mod colliding_names;
 mod configs;
+mod deleted_topics;
 mod directories;
 mod elections;
 mod features;
@@ -28,6 +29,7 @@ mod registry_topics;
 mod remote_logs;
 mod requested_elections;
 mod requests;
+mod restored_leaders;
 mod security;
 mod sessions;
 mod slices;
@@ -36,9 +38,10 @@ mod unclean_elections;
 mod unclean_recovery;
 
 pub use self::features::{FeatureUpdate, UpgradeType};
-pub use candidates::{LogEndReport, ReportedReplica};
+pub use candidates::{IntactCopies, LogEndReport, ReportedReplica};
 pub use capacity::{Capacity, PARTITIONS_MAX, SETTINGS_BYTES_MAX};
-pub(crate) use features::require_level;
+pub use deleted_topics::RetentionChange;
+pub use features::require_level;
 pub use features::{
     FEATURES, GROUP_VERSION, METADATA_VERSION, METADATA_VERSION_MAX, METADATA_VERSION_MIN,
     RECORDS_VERSION, RECORDS_VERSION_MAX, SHARE_VERSION, STREAMS_VERSION, TRANSACTION_VERSION,
@@ -70,7 +73,7 @@ use super::config_layers::{ConfigLayers, ConfigTables};
 use super::image::Image;
 use super::records::{FencingReason, MetadataRecord};
 use crate::topic_policy::TopicPolicy;
-use milena_wire::model::BrokerId;
+use milena_wire::model::{BrokerId, Timestamp};
 
 /// How many partitions one request may create (Kafka's `MAX_PARTITIONS_PER_BATCH`).
 pub const PARTITIONS_PER_REQUEST_MAX: usize = 10_000;
@@ -112,6 +115,8 @@ pub struct Controller {
     operations: OperationsState,
     recovery: RecoveryState,
     tier_gaps: remote_logs::TierGaps,
+    /// See [`Controller::set_time`].
+    time: Option<Timestamp>,
 }
 
 /// A source of 16 random bytes per call.
@@ -137,7 +142,13 @@ impl Controller {
             operations: OperationsState::default(),
             recovery: RecoveryState::default(),
             tier_gaps: remote_logs::TierGaps::default(),
+            time: None,
         }
+    }
+
+    /// Sets the time of the next requests. A controller without a time retains no deleted topics.
+    pub fn set_time(&mut self, now: Timestamp) {
+        self.time = Some(now);
     }
 
     /// Plans one request and applies its records to `planned`. The caller must hold the reply until
@@ -342,8 +353,15 @@ impl Planner<'_, '_> {
             Request::DescribeLoad => Reply::DescribeLoad(self.describe_load()),
             Request::DescribeSlowCopies => Reply::DescribeSlowCopies(self.controller.slow_copies()),
             Request::ReportLogEnds(report) => {
-                self.report_log_ends(report);
+                self.report_log_ends(report, IntactCopies::new());
                 Reply::Done
+            }
+            Request::ReportCopies { report, intact } => {
+                self.report_log_ends(report, intact);
+                Reply::Done
+            }
+            Request::ChangeRetention(change) => {
+                Reply::ChangeRetention(self.change_retention(change))
             }
             Request::AdvanceElections => {
                 self.advance_elections();

@@ -46,10 +46,13 @@ impl PartitionDelta {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Delta {
     /// Deleted topics in their last state. A topic that was recreated under the same name is in
-    /// both lists, with different ids; apply deletions first.
+    /// both lists, with different ids, and one that was restored is in both with the same id. Apply
+    /// deletions first.
     pub topics_deleted: Vec<Arc<TopicImage>>,
     /// Topics that are new, with all their partitions.
     pub topics_created: Vec<Arc<TopicImage>>,
+    /// Topics that were retained, and have been restored or purged.
+    pub topics_released: Vec<TopicId>,
     /// Partitions that changed or were added, of topics in both images.
     pub partitions_changed: Vec<PartitionDelta>,
     /// Resources whose configuration changed, except for created and deleted topics.
@@ -98,6 +101,7 @@ impl Touched {
             | MetadataRecord::MirrorPartition { topic_id, .. }
             | MetadataRecord::FirstCopy { topic_id, .. }
             | MetadataRecord::FirstOwnEpoch { topic_id, .. }
+            | MetadataRecord::RestoredPartition { topic_id, .. }
             | MetadataRecord::RemoteLog { topic_id, .. } => {
                 self.topics.insert(*topic_id);
             }
@@ -128,6 +132,8 @@ impl Touched {
             | MetadataRecord::DelegationToken { .. }
             | MetadataRecord::RemoveDelegationToken { .. }
             | MetadataRecord::RemoteDeletion { .. }
+            | MetadataRecord::RetainTopic { .. }
+            | MetadataRecord::RestoredTopic { .. }
             | MetadataRecord::BrokerMode { .. }
             | MetadataRecord::Rebalance { .. }
             | MetadataRecord::PartitionMove { .. }
@@ -145,6 +151,7 @@ impl Touched {
                 .topics
                 .keys()
                 .chain(after.topics.keys())
+                .chain(before.deleted.retained_ids())
                 .copied()
                 .collect(),
             configs: before
@@ -174,13 +181,21 @@ impl Touched {
             match (before.topics.get(id), after.topics.get(id)) {
                 (None, Some(new)) => delta.topics_created.push(Arc::clone(new)),
                 (Some(old), None) => delta.topics_deleted.push(Arc::clone(old)),
+                (Some(old), Some(new)) if was_restored(old, new) => {
+                    delta.topics_deleted.push(Arc::clone(old));
+                    delta.topics_created.push(Arc::clone(new));
+                }
                 (Some(old), Some(new)) => compare_partitions(old, new, &mut delta),
                 (None, None) => {}
+            }
+            if before.deleted.get(id).is_some() && after.deleted.get(id).is_none() {
+                delta.topics_released.push(*id);
             }
         }
         // Sort, so that topics are processed in the same order on every broker and in every run.
         delta.topics_created.sort_by(|a, b| a.name.cmp(&b.name));
         delta.topics_deleted.sort_by(|a, b| a.name.cmp(&b.name));
+        delta.topics_released.sort_unstable();
         delta
             .partitions_changed
             .sort_by(|a, b| (&a.topic.name, a.partition).cmp(&(&b.topic.name, b.partition)));
@@ -209,6 +224,14 @@ fn exists_in_both(before: &Image, after: &Image, resource: &ConfigResource) -> b
     }
     let id = |image: &Image| image.topic_ids.get(resource.name.as_str()).copied();
     id(before).is_some() && id(before) == id(after)
+}
+
+/// Whether a topic was deleted and restored between two of its states.
+fn was_restored(old: &Arc<TopicImage>, new: &Arc<TopicImage>) -> bool {
+    let mut partitions = old.partitions.iter().zip(&new.partitions);
+    !Arc::ptr_eq(old, new)
+        && (old.name != new.name
+            || partitions.any(|(old, new)| old.restored_from() != new.restored_from()))
 }
 
 fn compare_partitions(old: &Arc<TopicImage>, new: &Arc<TopicImage>, delta: &mut Delta) {

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use rpds::{HashTrieMapSync, RedBlackTreeMapSync, RedBlackTreeSetSync};
 
 pub use self::partition::PartitionImage;
+use super::deleted_topics::DeletedTopicsImage;
 use super::mirrors::MirrorsImage;
 use super::operations_image::OperationsImage;
 use super::records::{ConfigResource, EndpointRecord, MetadataRecord, ResourceKind};
@@ -51,7 +52,7 @@ impl TopicImage {
             .and_then(|index| self.partitions.get(index))
     }
 
-    fn to_records(&self) -> impl Iterator<Item = MetadataRecord> {
+    pub(crate) fn to_records(&self) -> impl Iterator<Item = MetadataRecord> {
         let topic = MetadataRecord::Topic {
             name: self.name.to_string(),
             id: self.id,
@@ -171,6 +172,7 @@ pub struct Image {
     /// Broker modes and the rebalance.
     pub operations: OperationsImage,
     pub mirrors: MirrorsImage,
+    pub deleted: DeletedTopicsImage,
 }
 
 impl Image {
@@ -219,6 +221,7 @@ impl Image {
         for broker in self.brokers.values() {
             records.extend(broker.to_records());
         }
+        records.extend(self.deleted.to_records());
         for id in self.topic_ids.values() {
             if let Some(topic) = self.topics.get(id) {
                 records.extend(topic.to_records());
@@ -262,6 +265,17 @@ impl Image {
                 self.replay_remove_topic(id);
                 self.mirrors.replay(record);
             }
+            MetadataRecord::RetainTopic { id, retention } => self.replay_retention(id, retention),
+            MetadataRecord::RestoredTopic { id, restoration } => {
+                self.deleted.set_restoration(*id, Some(restoration));
+            }
+            MetadataRecord::RestoredPartition {
+                topic_id,
+                partition,
+                restored,
+            } => self.change_partition(topic_id, *partition, |image| {
+                image.restored = Some(Arc::new(restored.clone()));
+            }),
             MetadataRecord::Partition { .. } => self.replay_partition(record),
             MetadataRecord::PartitionChange { .. } => self.replay_partition_change(record),
             MetadataRecord::PartitionReassignment {
@@ -369,6 +383,7 @@ impl Image {
 
     fn replay_topic(&mut self, name: &str, id: TopicId) {
         let name: Arc<str> = name.into();
+        self.deleted.remove(&id);
         self.topic_ids.insert_mut(Arc::clone(&name), id);
         self.topics.insert_mut(
             id,
@@ -382,14 +397,12 @@ impl Image {
 
     fn replay_remove_topic(&mut self, id: &TopicId) {
         let Some(topic) = self.topics.get(id).cloned() else {
-            return;
+            return self.deleted.remove(id);
         };
         self.topics.remove_mut(id);
         self.topic_ids.remove_mut(&topic.name);
-        self.configs.remove_mut(&ConfigResource {
-            kind: ResourceKind::Topic,
-            name: topic.name.to_string(),
-        });
+        self.configs.remove_mut(&ConfigResource::topic(&topic.name));
+        self.deleted.set_restoration(*id, None);
     }
 
     fn change_topic(&mut self, id: &TopicId, change: impl FnOnce(&mut TopicImage)) {
@@ -441,6 +454,7 @@ impl Image {
                 mirror: None,
                 first_copy_restarts: None,
                 first_own_epoch: None,
+                restored: None,
             };
             let index = usize::try_from(*partition).unwrap_or(usize::MAX);
             if index == topic.partitions.len() {
@@ -471,8 +485,7 @@ impl Image {
                 image.directories = directories.as_slice().into();
             }
             if let Some(leader) = leader {
-                image.leader = *leader;
-                image.leader_epoch = LeaderEpoch(image.leader_epoch.0.saturating_add(1));
+                image.set_leader(*leader);
             }
             image.partition_epoch = image.partition_epoch.saturating_add(1);
         });

@@ -27,6 +27,7 @@ enum Fault {
     FailedLog,
     Unregistered,
     Unverified,
+    Restoring,
     Lagging,
 }
 
@@ -42,6 +43,7 @@ impl Fault {
             Fault::FailedLog => "has a log that has failed",
             Fault::Unregistered => "is not registered",
             Fault::Unverified => "may have lost records in a power loss or a disk failure",
+            Fault::Restoring => "has not supplied an intact copy of the restored topic",
             Fault::Lagging => "is lagging",
         }
     }
@@ -75,6 +77,7 @@ impl Fault {
             Fault::Unverified => format!(
                 "the controller compares the log of {brokers} with the other replicas and elects the most complete, when all are up or after milena.unclean.recovery.wait.ms"
             ),
+            Fault::Restoring => "a replica that was in sync at the deletion is elected as soon as it has opened an intact copy".to_owned(),
             Fault::Lagging => format!(
                 "wait for {brokers} to catch up; if the lag does not shrink, check the follower's log, its disk, the network and the replication throttles"
             ),
@@ -183,6 +186,9 @@ fn fault(
     if id == partition.leader && status_of(id).is_some_and(is_unopened) {
         return plain(Fault::Unopened);
     }
+    if partition.restoring_replicas().is_some() {
+        return plain(Fault::Restoring);
+    }
     if partition.unverified_isr_member() == Some(id) {
         return plain(Fault::Unverified);
     }
@@ -211,7 +217,12 @@ fn advice(
         .filter(|(fault, _)| !is_offline || **fault != Fault::Lagging)
         .map(|(fault, ids)| fault.advice(&Brokers(ids)))
         .collect();
-    let electable = [Fault::Lagging, Fault::Unverified, Fault::OfflineDirectory];
+    let electable = [
+        Fault::Lagging,
+        Fault::Unverified,
+        Fault::Restoring,
+        Fault::OfflineDirectory,
+    ];
     if is_offline && electable.iter().any(|fault| faults.contains_key(fault)) {
         steps.push(format!(
             "as a last resort, `milena elect-leaders --election-type unclean --topic {} --partition {index}` elects the most complete replica and loses the records that it lacks; add --dry-run to compare the replicas",

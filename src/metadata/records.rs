@@ -6,6 +6,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::deleted_topics::{Restoration, RestoredPartition, Retention};
 use crate::mirrors::{Mirror, MirrorPartition, MirrorTopic, TransactionOutcome};
 use milena_security::{
     Acl, DelegationToken, QuotaEntity, QuotaValue, ScramCredential, ScramMechanism,
@@ -40,6 +41,13 @@ impl ConfigResource {
         kind: ResourceKind::Broker,
         name: String::new(),
     };
+
+    pub(crate) fn topic(name: &str) -> ConfigResource {
+        ConfigResource {
+            kind: ResourceKind::Topic,
+            name: name.to_owned(),
+        }
+    }
 }
 
 /// An advertised listener of a broker.
@@ -96,9 +104,9 @@ impl PlannedMove {
 /// One change of the cluster's metadata.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum MetadataRecord {
-    /// Creates a topic. Records for its partitions follow.
+    /// Creates a topic, or restores a retained one. Records for its partitions follow.
     Topic { name: String, id: TopicId },
-    /// Deletes a topic with its partitions and its configuration.
+    /// Deletes a topic with its partitions and its configuration, or purges a retained one.
     RemoveTopic { id: TopicId },
     /// Creates or replaces a partition. A topic's partitions are created in index order.
     Partition {
@@ -277,6 +285,22 @@ pub enum MetadataRecord {
     },
     /// Replaces the outcomes of the transactions that were promoted with their topics.
     TransactionOutcomes { outcomes: Vec<TransactionOutcome> },
+    /// Keeps the current state of a topic, which the next record deletes.
+    RetainTopic {
+        id: TopicId,
+        retention: Box<Retention>,
+    },
+    /// Records that a topic has been restored.
+    RestoredTopic {
+        id: TopicId,
+        restoration: Restoration,
+    },
+    /// Sets the state of a restored partition. It changes no epoch.
+    RestoredPartition {
+        topic_id: TopicId,
+        partition: i32,
+        restored: RestoredPartition,
+    },
 }
 
 impl MetadataRecord {

@@ -27,9 +27,12 @@ pub use liveness::HasEnded;
 use liveness::Liveness;
 use milena_actors::control_plane::{ControllerRequest, ControllerUnavailable};
 use milena_actors::runtime::panic_watch::PanicWatch;
-use milena_metadata::controller::{Controller, Leadership, Pipeline, Reply, Request, Step};
+use milena_metadata::controller::{
+    Controller, Leadership, Pipeline, Reply, Request, RetentionChange, Step,
+};
 use milena_metadata::{Image, MetadataRecord};
 use milena_telemetry::problems::Problems;
+use milena_wire::model::Timestamp;
 use operations::Operations;
 
 /// A proposal needs one flush and one round trip. After this long, its outcome counts as unknown.
@@ -109,6 +112,8 @@ pub struct ControllerActor {
     quorum: Recipient<Propose>,
     publication: Recipient<AwaitPublished>,
     random: Box<dyn FnMut() -> [u8; 16]>,
+    /// Returns the time of a deletion. Without it, deletions are final.
+    time: Option<Box<dyn Fn() -> Timestamp>>,
     /// The senders of [`AwaitLeadership`].
     awaiting_leadership: Vec<oneshot::Sender<()>>,
     /// The highest committed index that this actor has seen.
@@ -147,6 +152,12 @@ impl ControllerActor {
         self
     }
 
+    /// Retains deleted topics, and dates their deletion with `time`.
+    pub fn retaining_topics(mut self, time: impl Fn() -> Timestamp + 'static) -> ControllerActor {
+        self.time = Some(Box::new(time));
+        self
+    }
+
     /// Submits a request at this interval while this node is the active controller.
     pub fn every(mut self, interval: Duration, request: fn() -> Request) -> ControllerActor {
         self.periodic.push((interval, request));
@@ -169,6 +180,7 @@ impl ControllerActor {
             quorum,
             publication,
             random,
+            time: None,
             awaiting_leadership: Vec::new(),
             committed_index: 0,
             liveness: None,
@@ -183,6 +195,9 @@ impl ControllerActor {
     }
 
     fn plan(&mut self, request: Request, caller: Caller, ctx: &mut Context<Self>) {
+        if let Some(time) = &self.time {
+            self.pipeline.set_time(time());
+        }
         let steps = self.pipeline.handle(request, caller, &mut self.random);
         self.execute(steps, ctx);
     }
@@ -391,6 +406,7 @@ fn grows_metadata(request: &Request) -> bool {
         request,
         Request::CreateTopics { .. }
             | Request::CreatePartitions { .. }
+            | Request::ChangeRetention(RetentionChange::Undelete(_))
             | Request::UpdateFeatures { .. }
     )
 }

@@ -53,8 +53,8 @@ pub struct AwaitPublished(pub u64);
 #[rtype(result = "()")]
 pub struct BrokerStarted;
 
-/// Returns the topics deleted before this incarnation registered, as far back as the log reaches.
-/// Later calls return an empty set.
+/// Returns the topics that were finally deleted before this incarnation registered, as far back as the
+/// log reaches. Later calls return an empty set.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "BTreeSet<TopicId>")]
 pub struct TakeDeletedTopics;
@@ -306,7 +306,9 @@ impl Handler<TakeDeletedTopics> for MetadataActor {
     type Result = MessageResult<TakeDeletedTopics>;
 
     fn handle(&mut self, _: TakeDeletedTopics, _: &mut Context<Self>) -> Self::Result {
-        MessageResult(mem::take(&mut self.deleted))
+        let mut deleted = mem::take(&mut self.deleted);
+        deleted.retain(|id| !self.image.keeps_topic(id));
+        MessageResult(deleted)
     }
 }
 

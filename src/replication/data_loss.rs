@@ -131,15 +131,28 @@ pub enum Recovery {
     AwaitOperator(Loss),
 }
 
+/// Returns the offset that a log with these checkpoints must reach. A power failure may lose
+/// unflushed records, which must not keep the replica offline.
+pub fn committed_end(
+    recovery_point: Offset,
+    high_watermark: Offset,
+    may_lack_unflushed: bool,
+) -> Offset {
+    if may_lack_unflushed {
+        recovery_point.min(high_watermark)
+    } else {
+        high_watermark
+    }
+}
+
 impl OpeningReplica {
     /// Decides on a log that has the offsets `found`. A missing log has an empty range.
     pub fn check(&self, found: Range<Offset>) -> Verdict {
-        // A power failure may lose unflushed records. That must not keep the replica offline.
-        let committed = if self.may_lack_unflushed {
-            self.recovery_point.min(self.high_watermark)
-        } else {
-            self.high_watermark
-        };
+        let committed = committed_end(
+            self.recovery_point,
+            self.high_watermark,
+            self.may_lack_unflushed,
+        );
         if found.end >= committed {
             return Verdict::Open;
         }

@@ -24,6 +24,10 @@ pub enum Cause {
     GroupOffsets,
     /// The expiry of the records that truncations have saved.
     TruncatedRecords,
+    /// `milena.deleted.retention.ms`.
+    DeletedTopics,
+    /// The copies of deleted topics, on a disk that is about to be full.
+    DeletedTopicSpace,
     /// A copy that is not needed: that of a repaired replica, or that of a truncation while
     /// `milena.truncated.retention.ms` is 0.
     SpareCopy,
@@ -109,10 +113,16 @@ pub fn decide(cause: Cause, node: NodeFacts) -> Result<Permit, Wait> {
             .or(clock)
             .or(has_unchecked_gaps.then_some(Wait::GapCheck)),
         Cause::SourceStart { is_protected } => is_protected.then_some(Wait::Protection).or(hold),
-        Cause::GroupOffsets | Cause::TruncatedRecords | Cause::RemoteObjects => hold.or(clock),
+        Cause::GroupOffsets
+        | Cause::TruncatedRecords
+        | Cause::DeletedTopics
+        | Cause::RemoteObjects => hold.or(clock),
         Cause::SpareCopy => hold,
         Cause::IdleState => clock,
-        Cause::UploadedSegments | Cause::Request | Cause::DecidedStart => None,
+        Cause::UploadedSegments
+        | Cause::DeletedTopicSpace
+        | Cause::Request
+        | Cause::DecidedStart => None,
     };
     let time = node.wall;
     wait.map_or(Ok(Permit { cause, time }), Err)

@@ -10,6 +10,8 @@ mod known_dirs;
 mod meta_properties;
 mod names;
 mod owner;
+#[doc(hidden)]
+pub mod retained;
 #[cfg(test)]
 mod tests;
 #[doc(hidden)]
@@ -278,7 +280,7 @@ pub fn list(disk: &dyn Disk, directory: &Path) -> Result<Listing, StorageError> 
     for entry in disk.list(directory)? {
         let name = entry.name.as_str();
         let is_ours = if entry.is_directory {
-            OWN_DIRECTORIES.contains(&name)
+            OWN_DIRECTORIES.contains(&name) || retained::parse_name(name).is_some()
         } else {
             entry.is_file && is_own_file(name)
         };

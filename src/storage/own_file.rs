@@ -21,6 +21,7 @@ pub enum OwnFile {
     JournalId,
     LogDirs,
     LogStarts,
+    Retained,
     ScrubProgress,
     SegmentTimes,
     TierStore,
@@ -28,7 +29,7 @@ pub enum OwnFile {
 }
 
 impl OwnFile {
-    pub(crate) const ALL: [OwnFile; 11] = [
+    pub(crate) const ALL: [OwnFile; 12] = [
         OwnFile::BootId,
         OwnFile::CheckpointTopics,
         OwnFile::ClosedLogs,
@@ -36,6 +37,7 @@ impl OwnFile {
         OwnFile::JournalId,
         OwnFile::LogDirs,
         OwnFile::LogStarts,
+        OwnFile::Retained,
         OwnFile::ScrubProgress,
         OwnFile::SegmentTimes,
         OwnFile::TierStore,
@@ -51,6 +53,7 @@ impl OwnFile {
             OwnFile::JournalId => "milena-journal-id",
             OwnFile::LogDirs => "milena-log-dirs",
             OwnFile::LogStarts => "milena-log-starts",
+            OwnFile::Retained => "milena-retained",
             OwnFile::ScrubProgress => "milena-scrub-progress",
             OwnFile::SegmentTimes => "milena-segment-times",
             OwnFile::TierStore => "milena-tier-store",

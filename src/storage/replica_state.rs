@@ -107,6 +107,16 @@ struct Entry {
 }
 
 impl StoredReplicas {
+    /// Adds the offsets of a log that has brought them along, in place of any entry of that name.
+    pub fn insert(&mut self, name: TopicPartition, topic_id: TopicId, offsets: ReplicaOffsets) {
+        let entry = Entry {
+            topic_id: Some(topic_id),
+            offsets,
+            was_used: true,
+        };
+        self.0.insert(name, entry);
+    }
+
     /// Returns what is stored about the replica of a topic.
     pub fn find(&self, name: &TopicPartition, topic_id: TopicId) -> Stored {
         let Some(entry) = self.0.get(name) else {

@@ -76,6 +76,9 @@ pub struct Metrics {
     pub group_records_skipped: Counter,
     /// Unclean leader elections committed while this node was the active controller.
     pub unclean_elections: Counter,
+    /// Copies of deleted partitions that were not kept, for lack of space.
+    #[doc(hidden)]
+    pub deleted_copies_dropped: Counter,
     /// Log cleaner metrics.
     pub cleaner: CleanerMetrics,
     /// ISR and replica lag metrics.
@@ -121,6 +124,7 @@ impl Default for Metrics {
             damaged_ranges: Gauge::default(),
             group_records_skipped: Counter::default(),
             unclean_elections: Counter::default(),
+            deleted_copies_dropped: Counter::default(),
             waiting_moves: Family::default(),
             certificate_expiry: Family::default(),
             cleaner: CleanerMetrics::default(),
@@ -189,6 +193,11 @@ impl Metrics {
             "unclean_leader_elections",
             "Elections of a leader that may lack acknowledged records",
             self.unclean_elections.clone(),
+        );
+        registry.register(
+            "deleted_copies_dropped",
+            "Copies of deleted partitions that were removed early, because a disk was nearly full",
+            self.deleted_copies_dropped.clone(),
         );
         registry.register(
             "rebalance_moves_waiting",

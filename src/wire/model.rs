@@ -2,6 +2,8 @@
 //! error codes.
 
 #[doc(hidden)]
+pub mod deleted_topics;
+#[doc(hidden)]
 pub mod election;
 mod error_code;
 mod explanation;

@@ -355,6 +355,20 @@ async fn deleted_records_and_deleted_topics_leave_the_store() {
 
     let id = fixture.any().image().topic(TOPIC).unwrap().id;
     fixture.any().delete_topic(TOPIC).await.unwrap();
+    until("all brokers retain the topic", async || {
+        fixture
+            .cluster
+            .running()
+            .all(|broker| broker.image().deleted.get(&id).is_some())
+    })
+    .await;
+    assert!(fixture.any().image().remote_deletions.is_empty());
+    assert_eq!(fixture.stored_segments(), 3);
+    admin.purge_topic(id).await.unwrap();
+    until("the topic is purged", async || {
+        fixture.any().image().deleted.get(&id).is_none()
+    })
+    .await;
     until("the deletion is complete", async || {
         fixture.any().image().remote_deletions.is_empty()
     })

@@ -76,7 +76,7 @@ impl Handler<ExportGroupOffsets> for GroupActor {
         let Some((topics, client)) = self.share_partitions() else {
             return slot.reply(exported);
         };
-        let reads: Vec<_> = read_summaries(self.id(), topics, client).collect();
+        let reads: Vec<_> = read_summaries(self.id(), &topics, client).collect();
         let reply = async move {
             for (partition, reply) in reads {
                 let Ok(summary) = reply.await else {

@@ -146,7 +146,7 @@ impl GroupActor {
     }
 
     /// Returns the partitions of a share group, and the client that reads their state.
-    pub(super) fn share_partitions(&self) -> Option<(&StateTopics, &ShareStateClient)> {
+    pub(super) fn share_partitions(&self) -> Option<(StateTopics, &ShareStateClient)> {
         Some((
             self.group.share_partitions()?,
             &self.context.settings.share_state,

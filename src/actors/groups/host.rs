@@ -11,6 +11,7 @@ use crate::partition::host::{HostIndex, PartitionRouter};
 use crate::runtime::clock::Clock;
 use milena_coordination::topic_watch::TopicChange;
 use milena_metadata::{Delta, Image, ResourceKind, TopicImage};
+use milena_wire::model::deleted_topics::alias;
 use milena_wire::model::{BrokerId, CONSUMER_OFFSETS, Uuid};
 
 /// The host of the group coordinator.
@@ -71,17 +72,24 @@ impl Coordinator for GroupContext {
     }
 }
 
-/// Returns the topics that were created, expanded or deleted, if there are any.
+/// Returns the topics that were created, expanded or deleted, if there are any. The alias of a
+/// topic counts as deleted when the topic is restored or purged.
 fn topics_changed(delta: &Delta) -> Option<TopicChange> {
     let name = |topic: &Arc<TopicImage>| Arc::clone(&topic.name);
     let added = delta
         .partitions_changed
         .iter()
         .filter(|it| it.before.is_none());
+    let aliases = delta.topics_released.iter().map(|id| alias(*id).into());
     let mut change = TopicChange {
         created: delta.topics_created.iter().map(name).collect(),
         expanded: added.map(|it| name(&it.topic)).collect(),
-        deleted: delta.topics_deleted.iter().map(name).collect(),
+        deleted: delta
+            .topics_deleted
+            .iter()
+            .map(name)
+            .chain(aliases)
+            .collect(),
     };
     change.expanded.dedup();
     change.names().next()?;

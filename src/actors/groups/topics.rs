@@ -8,6 +8,7 @@ use super::watchers::Watchers;
 use milena_coordination::topics::{TopicMetadata, Topics};
 use milena_metadata::{Image, PartitionImage, TopicImage};
 use milena_wire::model::TopicId;
+use milena_wire::model::deleted_topics::alias;
 
 /// The topics of the current metadata image.
 pub(super) struct ImageTopics<'a> {
@@ -56,6 +57,17 @@ impl Topics for ImageTopics<'_> {
 
     fn by_id(&self, id: &TopicId) -> Option<TopicMetadata> {
         self.image.topic_by_id(id).map(|topic| self.facts(topic))
+    }
+
+    fn state_name(&self, id: &TopicId) -> Option<Arc<str>> {
+        match self.image.topic_by_id(id) {
+            Some(topic) => Some(Arc::clone(&topic.name)),
+            None => self.image.deleted.get(id).map(|_| alias(*id).into()),
+        }
+    }
+
+    fn last_deleted_as(&self, name: &str) -> Option<TopicId> {
+        self.image.deleted.last_deleted_as(name)
     }
 
     fn for_each_name(&self, visit: &mut dyn FnMut(&Arc<str>)) {

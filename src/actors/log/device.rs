@@ -177,6 +177,7 @@ impl Device {
     /// Whether the disk keeps up, so that an append may write on the arbiter.
     pub fn keeps_up(&self) -> bool {
         self.unflushed_bytes() <= self.parts.limits.unflushed_bytes_max
+            && !self.space().awaits_removal()
     }
 
     /// The bytes that count against [`LogDirLimits::unflushed_bytes_max`]. Where the directory

@@ -7,7 +7,11 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
+
+use tokio::sync::Notify;
+use tokio::sync::futures::Notified;
 
 use milena_storage::StorageError;
 use milena_storage::disk::{Disk, Space};
@@ -28,6 +32,8 @@ const JOURNAL_PART: u64 = 50;
 const UNSIZED_JOURNAL_BYTES: u64 = 1 << 20;
 /// The estimate for the blocks that a write takes besides its batches.
 const WRITE_OVERHEAD_BYTES: u64 = 4096;
+/// How long writes wait for the copies of deleted topics to be removed.
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The source of a write, which decides how much space it must leave.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -78,6 +84,12 @@ impl Level {
         size_of_disk(self.bytes).map_or(UNSIZED_JOURNAL_BYTES, |size| size / JOURNAL_PART)
     }
 
+    /// Whether the copies of deleted topics may stay. They go at three times the floor, before a
+    /// mirror or a producer stops.
+    pub(crate) fn has_room_for_copies(&self) -> bool {
+        self.leaves(12, 0)
+    }
+
     /// Whether a copy of `bytes` fits without stopping producers.
     pub(crate) fn has_room_for(&self, bytes: u64) -> bool {
         self.bytes.free >= bytes && self.leaves(5, bytes)
@@ -99,6 +111,12 @@ pub struct FreeSpace {
     is_low: AtomicBool,
     has_floor: AtomicBool,
     has_reserve: AtomicBool,
+    has_room_for_copies: AtomicBool,
+    copies_must_go: Notify,
+    /// How often the room for copies has ended, and after how many of these they have been removed.
+    shortages: AtomicU64,
+    handled_shortages: AtomicU64,
+    shortage_handled: Notify,
 }
 
 impl FreeSpace {
@@ -111,6 +129,11 @@ impl FreeSpace {
             is_low: AtomicBool::new(false),
             has_floor: AtomicBool::new(true),
             has_reserve: AtomicBool::new(false),
+            has_room_for_copies: AtomicBool::new(true),
+            copies_must_go: Notify::new(),
+            shortages: AtomicU64::new(0),
+            handled_shortages: AtomicU64::new(0),
+            shortage_handled: Notify::new(),
         }
     }
 
@@ -123,6 +146,39 @@ impl FreeSpace {
     /// Whether the directory keeps any space free. One without a real size does not by default.
     pub(crate) fn has_floor(&self) -> bool {
         self.has_floor.load(Relaxed)
+    }
+
+    /// Completes when a measurement finds that [`Level::has_room_for_copies`] has ended.
+    pub(crate) fn copies_must_go(&self) -> Notified<'_> {
+        self.copies_must_go.notified()
+    }
+
+    /// Returns the number of the latest shortage, for [`Self::note_copies_removed`].
+    pub(crate) fn latest_shortage(&self) -> u64 {
+        self.shortages.load(Relaxed)
+    }
+
+    /// Lets writes continue that have waited since this shortage or an earlier one.
+    pub(crate) fn note_copies_removed(&self, shortage: u64) {
+        self.handled_shortages.fetch_max(shortage, Relaxed);
+        self.shortage_handled.notify_waiters();
+    }
+
+    /// Whether copies may be about to be removed. Writes wait for that, or they could reach the floor
+    /// first.
+    pub(super) fn awaits_removal(&self) -> bool {
+        self.handled_shortages.load(Relaxed) < self.latest_shortage()
+    }
+
+    pub(super) async fn removal(&self) {
+        let handled = self.shortage_handled.notified();
+        if self.awaits_removal()
+            && tokio::time::timeout(REMOVAL_TIMEOUT, handled)
+                .await
+                .is_err()
+        {
+            self.note_copies_removed(self.latest_shortage());
+        }
     }
 
     /// Asks the file system for its free space.
@@ -144,6 +200,11 @@ impl FreeSpace {
         } else {
             bytes.free - level.floor.min(bytes.free)
         };
+        let has_room = level.has_room_for_copies();
+        if self.has_room_for_copies.swap(has_room, Relaxed) && !has_room {
+            self.shortages.fetch_add(1, Relaxed);
+            self.copies_must_go.notify_one();
+        }
         self.is_low.store(is_low, Relaxed);
         self.has_floor.store(level.floor > 0, Relaxed);
         self.credit

@@ -14,6 +14,7 @@ use tokio::sync::oneshot;
 use super::device::Device;
 use super::{LogActor, publish_gauges};
 use milena_storage::disk::Disk;
+use milena_storage::log_dir::retained::CopyState;
 use milena_storage::log_dir::{
     DirectoryRole, PartitionDirectory, remove_renamed, rename_partition, retire_partition,
 };
@@ -38,6 +39,15 @@ pub struct Close {
 #[rtype(result = "Result<(), StorageError>")]
 pub struct Delete(pub Uuid, pub DirectoryRole);
 
+/// Closes the log of a deleted topic, and stores `state` in its directory, which the caller renames.
+#[derive(Message)]
+#[rtype(result = "Result<(), StorageError>")]
+pub(crate) struct Retain {
+    pub(crate) state: CopyState,
+    /// As in [`Close`].
+    pub(crate) flush: bool,
+}
+
 /// Stops the actor and leaves the files untouched, because the log directory has failed.
 #[derive(Message)]
 #[rtype(result = "()")]
@@ -54,7 +64,7 @@ impl Handler<Abandon> for LogActor {
 /// Stops the actor of a deleted log.
 #[derive(Message)]
 #[rtype(result = "()")]
-struct Stop;
+pub(crate) struct Stop;
 
 impl LogActor {
     pub(crate) fn file_delete_delay(&self) -> Duration {
@@ -124,6 +134,38 @@ impl Handler<Close> for LogActor {
             }
             closed
         })
+    }
+}
+
+impl Handler<Retain> for LogActor {
+    type Result = ResponseFuture<Result<(), StorageError>>;
+
+    fn handle(
+        &mut self,
+        Retain { mut state, flush }: Retain,
+        ctx: &mut Context<Self>,
+    ) -> Self::Result {
+        self.retired = true;
+        let (reply, stored) = oneshot::channel();
+        let disk = Arc::clone(self.device.disk());
+        let gauges = Arc::clone(&self.gauges);
+        let retain = move |log: &mut Log| {
+            match state.close(log, flush) {
+                Ok(()) => {
+                    let start = &mut state.contents.start_offset;
+                    *start = gauges.gaps().confirmed_start(*start);
+                }
+                Err(error) => {
+                    let path = log.directory().display();
+                    log::warn!("the copy of the deleted partition {path} is incomplete: {error}");
+                    state.is_complete = false;
+                }
+            }
+            let _ = reply.send(state.store(&*disk, log.directory(), flush));
+        };
+        self.on_disk_thread(retain, ctx);
+        let device = Arc::clone(&self.device);
+        Box::pin(async move { stored.await.unwrap_or_else(|_| Err(device.poisoned())) })
     }
 }
 

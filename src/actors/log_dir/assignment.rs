@@ -17,6 +17,7 @@ use actix::prelude::*;
 use arc_swap::ArcSwap;
 
 use super::LogDir;
+use super::copies::RetainedCopies;
 use super::open_logs::OpenLog;
 use crate::log::device::DirectoryFailed;
 
@@ -58,6 +59,8 @@ pub struct LogDirs {
     /// The full directories of other brokers. They are known only while one of these is full.
     full_elsewhere: ArcSwap<Vec<DirectoryId>>,
     reporter: OnceLock<Recipient<ReplicasPlaced>>,
+    /// The copies of deleted topics.
+    pub retained: Arc<RetainedCopies>,
 }
 
 #[derive(Default)]
@@ -165,6 +168,7 @@ impl LogDirs {
             are_marks_missing: AtomicBool::new(false),
             full_elsewhere: ArcSwap::default(),
             reporter: OnceLock::new(),
+            retained: Arc::default(),
         }
     }
 
@@ -286,13 +290,13 @@ impl LogDirs {
     /// Claims and returns the unopened partitions on disk that match `wanted`.
     pub(super) fn take_unopened(
         &self,
-        wanted: impl Fn(&TopicPartition) -> bool,
+        wanted: impl Fn(&TopicPartition, &LogDir) -> bool,
     ) -> Vec<(TopicPartition, Arc<LogDir>)> {
         let mut locations = self.locations();
         locations
             .by_name
             .iter_mut()
-            .filter(|(name, place)| !place.is_taken && wanted(name))
+            .filter(|(name, place)| !place.is_taken && wanted(name, &self.dirs[place.dir()]))
             .map(|(name, place)| {
                 place.is_taken = true;
                 (name.clone(), Arc::clone(&self.dirs[place.dir()]))
@@ -323,13 +327,17 @@ impl LogDirs {
             checkpointed_in: self.checkpointed_in(name, topic),
             directories: self.directories(others),
         };
+        let copy = self.retained.directory_of((topic, name.partition));
+        let copy = copy.and_then(|id| self.index_of(id));
         let (required, starts_empty) = match facts.decide() {
             Verdict::Offline(why) => return Err(why.into()),
             Verdict::Open { may_be_elsewhere } => {
                 let mut place = place.expect("only a log that was found is opened");
-                place.chosen = Some(may_be_elsewhere);
+                let has_copy_elsewhere = copy.is_some_and(|dir| dir != place.dir());
+                place.chosen = Some(may_be_elsewhere || has_copy_elsewhere);
                 return self.take_found(&mut locations, name, place);
             }
+            Verdict::Create { .. } if copy.is_some() => (copy, false),
             Verdict::Create { dir, replaces_lost } => (dir, replaces_lost),
         };
         let index = required
@@ -429,6 +437,10 @@ impl LogDirs {
     pub(super) fn is_lost(&self, name: &TopicPartition, recorded: DirectoryId) -> bool {
         let recorded = self.classify(self.recorded(recorded));
         self.directory_of(name).is_none() && self.directories(&[]).have_lost(recorded)
+    }
+
+    pub(super) fn with_id(&self, id: DirectoryId) -> Option<&Arc<LogDir>> {
+        self.dirs.get(self.index_of(id)?)
     }
 
     fn index_of(&self, id: DirectoryId) -> Option<usize> {

@@ -6,6 +6,7 @@
 
 pub(super) mod data_loss;
 mod duplicates;
+mod restoration;
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -25,7 +26,7 @@ use milena_storage::{
     StorageError,
 };
 use milena_wire::model::mirror::CopyBoundary;
-use milena_wire::model::{Offset, TopicId, TopicPartition, Uuid};
+use milena_wire::model::{LeaderEpoch, Offset, TopicId, TopicPartition, Uuid};
 
 /// The location and settings of a log that is about to be opened.
 pub(crate) struct LogLoader {
@@ -47,6 +48,12 @@ pub(crate) struct LogLoader {
     pub(crate) is_unverified: bool,
     pub(crate) config: Arc<LogConfig>,
     pub(crate) boundary: Option<CopyBoundary>,
+    /// If the partition has been restored: the epoch of its copies.
+    pub(crate) restored_from: Option<LeaderEpoch>,
+    /// Whether the restored partition has had no leader yet.
+    pub(crate) is_restoring: bool,
+    /// Whether this replica may become that first leader.
+    pub(crate) may_lead_restored: bool,
     /// Random bytes for the segment jitter and for the name of a `-stray` directory.
     pub(crate) random: [u8; 16],
     pub(crate) clock: Clock,
@@ -59,6 +66,8 @@ pub(crate) struct LoadedLog {
     pub(crate) stored: ReplicaOffsets,
     /// Set if the log may have lost segments: from its checkpointed start offset to its actual one.
     pub(crate) unchecked: Option<Range<Offset>>,
+    /// Whether it may become the first leader of its restored partition.
+    pub(crate) is_intact_copy: bool,
 }
 
 impl LogLoader {
@@ -82,6 +91,7 @@ impl LogLoader {
             .device
             .path()
             .join(current_directory_name(&self.name));
+        let copy = self.take_back_copy(&path)?;
         let closed = self.dir.startup.take_closed(&self.name);
         let reopened = self.reopen(&path, closed.as_ref())?;
         let is_unchanged = reopened.is_some();
@@ -119,6 +129,7 @@ impl LogLoader {
         let start = stored.log_start..log.log_start_offset();
         let may_have_gaps = is_known && !is_unchanged && (log.segments() > 1 || !start.is_empty());
         Ok(Some(LoadedLog {
+            is_intact_copy: is_known && self.is_intact_copy(copy, &log)?,
             stored: stored.within(log.log_end_offset()),
             log,
             unchecked: may_have_gaps.then_some(start),

@@ -19,7 +19,7 @@ use milena_metadata::controller::{LogEndReport, ReportedReplica, Request};
 use milena_metadata::{Image, PartitionImage};
 use milena_replication::PartitionKey;
 use milena_wire::model::election::LogEnd;
-use milena_wire::model::{BrokerId, TopicPartition};
+use milena_wire::model::{BrokerId, Offset, TopicPartition};
 
 /// The interval between reports while the metadata does not change.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -75,7 +75,15 @@ impl LogEndReporter {
             broker_epoch: registration.broker_epoch,
             replicas: replicas.collect(),
         };
-        let sent = controller.send(ControllerRequest(Request::ReportLogEnds(report)));
+        let intact = report.replicas.iter().map(|replica| replica.partition);
+        let intact = Vec::from_iter(intact.filter_map(|key| Some((key, self.intact_start(key)?))));
+        // A controller of an earlier release knows only the first request, and restores nothing.
+        let request = if intact.is_empty() {
+            Request::ReportLogEnds(report)
+        } else {
+            Request::ReportCopies { report, intact }
+        };
+        let sent = controller.send(ControllerRequest(request));
         self.is_in_flight = true;
         // A report that fails is replaced by the next one.
         ctx.spawn(sent.into_actor(self).map(|_, reporter, ctx| {
@@ -124,6 +132,16 @@ impl LogEndReporter {
             leader_epoch: partition.leader_epoch,
             log_end,
         })
+    }
+
+    /// Returns the start offset of a restored replica, if its log is an intact copy.
+    fn intact_start(&self, (id, index): PartitionKey) -> Option<Offset> {
+        let topic = self.image.topic_by_id(&id)?;
+        let copy_epoch = topic.partition(index)?.restored_from()?;
+        let (_, log) = self
+            .dirs
+            .open_log(&TopicPartition::new(Arc::clone(&topic.name), index))?;
+        (log.topic_id == id && log.intact_copy == Some(copy_epoch)).then(|| log.confirmed_start())
     }
 
     /// Records the new state of a partition, and returns whether it must be reported.

@@ -19,7 +19,7 @@ use crate::log::gauges::PartitionGauges;
 use milena_storage::replica_state::{ReplicaOffsets, ReplicaState, ReplicaStore, StoredReplicas};
 use milena_storage::scrub::{DamagedRanges, read_damaged_ranges};
 use milena_storage::{LogConfig, LogReader};
-use milena_wire::model::{Offset, TopicId, TopicPartition};
+use milena_wire::model::{LeaderEpoch, Offset, TopicId, TopicPartition};
 
 /// An open log of the directory.
 #[derive(Clone)]
@@ -33,6 +33,9 @@ pub struct OpenLog {
     /// The offset below which the log has been compacted. A truncation lowers it, so the cleaner reads
     /// it with [`OpenLogs::cleaned`], and not from a clone.
     pub(crate) cleaned: Offset,
+    /// The epoch of the intact copy from which it was opened, while its restored partition had no
+    /// leader.
+    pub(crate) intact_copy: Option<LeaderEpoch>,
 }
 
 impl OpenLog {
@@ -44,7 +47,7 @@ impl OpenLog {
     }
 
     /// Returns the offsets to checkpoint.
-    pub(super) fn state<'a>(&self, name: &'a TopicPartition) -> ReplicaState<'a> {
+    pub(crate) fn state<'a>(&self, name: &'a TopicPartition) -> ReplicaState<'a> {
         let high_watermark = self.gauges.high_watermark();
         let (start, end) = self.reader.bounds();
         ReplicaState {

@@ -42,6 +42,8 @@ pub struct OpenedDirectory {
     pub strange: Vec<String>,
     /// The paths of the logs that were set aside with the suffix `-stray`.
     pub strays: Vec<String>,
+    /// The partitions of deleted topics that it has copies of.
+    pub retained: Vec<log_dir::retained::Key>,
     /// Directories of deleted partitions, still to be removed.
     pub deleted: Vec<PathBuf>,
     /// Future logs left by unfinished moves into this directory.
@@ -419,6 +421,7 @@ fn take(
         closed_logs: closed_logs.unwrap_or_default(),
         partitions,
         strange: listing.unknown.iter().map(shown).collect(),
+        retained: log_dir::retained::list(disk, path)?,
         strays,
         deleted,
         copies,

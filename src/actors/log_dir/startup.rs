@@ -12,7 +12,7 @@ use crate::log::device::{Device, lock};
 use crate::runtime::disk_threads::DiskThreads;
 use milena_replication::PartitionKey;
 use milena_storage::closed_logs::{ClosedLogs, write_closed_logs};
-use milena_storage::replica_state::{Stored, StoredReplicas};
+use milena_storage::replica_state::{ReplicaOffsets, Stored, StoredReplicas};
 use milena_storage::{ClosedLog, StorageError};
 use milena_wire::model::{TopicId, TopicPartition};
 
@@ -29,7 +29,7 @@ pub struct LastRun {
 /// The inputs for opening the logs of one directory.
 pub struct Startup {
     device: Arc<Device>,
-    replicas: StoredReplicas,
+    replicas: Mutex<StoredReplicas>,
     stopped_cleanly: bool,
     /// The state of closed logs: from the previous run until they are opened, and from this run
     /// during shutdown.
@@ -48,7 +48,7 @@ impl Startup {
     pub(super) fn new(device: Arc<Device>, last_run: LastRun) -> Startup {
         Startup {
             device,
-            replicas: last_run.replicas,
+            replicas: Mutex::new(last_run.replicas),
             stopped_cleanly: last_run.stopped_cleanly,
             closed: Mutex::new(last_run.closed_logs),
             progress: RecoveryProgress::new(last_run.stopped_cleanly),
@@ -62,7 +62,18 @@ impl Startup {
 
     /// Returns what the previous run has stored about the replica of a topic.
     pub(crate) fn stored(&self, name: &TopicPartition, topic_id: TopicId) -> Stored {
-        self.replicas.find(name, topic_id)
+        lock(&self.replicas).find(name, topic_id)
+    }
+
+    /// Replaces that with the offsets of a log that has been restored from a copy.
+    pub(crate) fn set_stored(
+        &self,
+        name: &TopicPartition,
+        topic_id: TopicId,
+        offsets: ReplicaOffsets,
+    ) {
+        lock(&self.replicas).insert(name.clone(), topic_id, offsets);
+        lock(&self.closed).remove(name);
     }
 
     /// Whether the previous run shut down after flushing everything.

@@ -97,7 +97,7 @@ impl LogDirs {
                 && self
                     .directory_of(&partition)
                     .is_some_and(|found| Arc::ptr_eq(&found, dir));
-            if !is_unknown || self.take_unopened(|it| *it == partition).is_empty() {
+            if !is_unknown || self.take_unopened(|name, _| *name == partition).is_empty() {
                 return Err(RemoveStrayError::NotStray);
             }
         }

@@ -8,6 +8,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use super::LogDir;
 use super::assignment::{LogDirs, partition_named};
 use crate::log::device::Device;
 use crate::runtime::disk_threads::DiskThreads;
@@ -28,7 +29,7 @@ impl LogDirs {
         broker: BrokerId,
         random: &dyn Fn() -> [u8; 16],
     ) {
-        let is_elsewhere = |name: &TopicPartition| {
+        let is_elsewhere = |name: &TopicPartition, _: &LogDir| {
             partition_named(image, name).is_some_and(|it| !it.replicas.contains(&broker))
         };
         for (name, dir) in self.take_unopened(is_elsewhere) {
@@ -92,7 +93,7 @@ impl LogDirs {
     pub async fn delete_remains(&self, image: &Image, deleted: BTreeSet<TopicId>, unique: Uuid) {
         let deleted = Arc::new(deleted);
         let mut count = 0;
-        for (name, dir) in self.take_unopened(|name| partition_named(image, name).is_none()) {
+        for (name, dir) in self.take_unopened(|name, _| partition_named(image, name).is_none()) {
             let device = Arc::clone(&dir.device);
             let deleted = Arc::clone(&deleted);
             let partition = name.clone();

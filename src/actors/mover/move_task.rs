@@ -7,6 +7,7 @@
 //! Invariants: the source log is only read; the copy is kept for as long as the metadata may place
 //! the replica in the destination.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -26,8 +27,9 @@ use crate::runtime::byte_throttle::ByteThrottle;
 use crate::runtime::clock::Clock;
 use milena_replication::PartitionKey;
 use milena_storage::log_dir::{DirectoryRole, remove_renamed, suffixed_directory_name};
+use milena_storage::partition_metadata::read_partition_metadata;
 use milena_storage::{Chunk, CopyError, Log, LogReader, StorageError};
-use milena_wire::model::{TopicPartition, Uuid};
+use milena_wire::model::{TopicId, TopicPartition, Uuid};
 
 /// The unflushed bytes at which the copy is flushed.
 const UNFLUSHED_BYTES_MAX: u64 = 16 << 20;
@@ -142,6 +144,20 @@ pub(super) fn remove_unwatched(dir: &LogDir, path: PathBuf) {
     dir.device.threads().run_unwatched(move || {
         if let Err(error) = remove_renamed(&*disk, &path) {
             log::warn!("could not remove the unfinished copy of a moved log: {error}");
+        }
+    });
+}
+
+/// Removes an unfinished copy in the background, if its topic is among the `deleted` ones.
+pub(super) fn remove_if_deleted(dir: &Arc<LogDir>, path: PathBuf, deleted: Arc<BTreeSet<TopicId>>) {
+    let target = Arc::clone(dir);
+    dir.device.threads().run_unwatched(move || {
+        match read_partition_metadata(target.device.disk().as_ref(), &path) {
+            Ok(Some(id)) if deleted.contains(&id) => remove_unwatched(&target, path),
+            _ => log::warn!(
+                "ignoring {}, which belongs to no partition of this broker",
+                path.display()
+            ),
         }
     });
 }

@@ -187,6 +187,7 @@ impl LogActor {
             actor: ctx.address(),
             config: Arc::clone(&self.config),
             cleaned: from.logs.cleaned(name, topic_id).unwrap_or(Offset::ZERO),
+            intact_copy: from.logs.open_log(name).and_then(|log| log.intact_copy),
         };
         dirs.move_log(name, from, to, open_log);
         if let Some(partition) = &self.partition {

@@ -6,6 +6,7 @@
 
 mod gauges;
 mod metadata;
+mod removal;
 pub mod requests;
 
 use std::collections::{HashMap, HashSet};

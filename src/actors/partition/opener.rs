@@ -23,10 +23,10 @@ use super::txn_verification::Verify;
 use super::{PartitionActor, PartitionParts, Reassign, Retire, machine};
 use crate::log::LogActor;
 use crate::log::gauges::PartitionGauges;
-use crate::log::lifecycle::{Abandon, Close, Delete};
+use crate::log::lifecycle::{Abandon, Close, Delete, Stop};
 use crate::log::messages::{FromLog, Reconfigure, ReportTo};
 use crate::log_dir::LogDir;
-use crate::log_dir::assignment::{LogDirs, NotLocated};
+use crate::log_dir::assignment::{Location, LogDirs, NotLocated};
 use crate::log_dir::loader::{LoadedLog, LogLoader};
 use crate::log_dir::open_logs::OpenLog;
 use crate::runtime::clock::Clock;
@@ -43,7 +43,9 @@ use milena_storage::log_dir::DirectoryRole;
 use milena_storage::{Log, StorageError};
 use milena_telemetry::metrics::Metrics;
 use milena_wire::model::mirror::PartitionState;
-use milena_wire::model::{BrokerId, DirectoryId, LOST_DIRECTORY, TopicPartition, Uuid};
+use milena_wire::model::{
+    BrokerId, DirectoryId, LOST_DIRECTORY, LeaderEpoch, TopicPartition, Uuid,
+};
 
 /// The minimum number of jobs into which a large batch is split, so that all threads of the
 /// directory have work.
@@ -83,7 +85,10 @@ pub struct HostedPartition {
     pub(super) counted: ReplicaState,
     /// Whether a deletion must keep the files, as a stray directory.
     pub(super) may_have_only_copy: bool,
-    name: TopicPartition,
+    /// The partition's [`PartitionImage::restored_from`] when it was opened.
+    pub(super) restored_from: Option<LeaderEpoch>,
+    pub(super) key: PartitionKey,
+    pub(super) name: TopicPartition,
     /// The directory in which the log was opened. It may have moved since.
     opened_in: Arc<LogDir>,
     dirs: Arc<LogDirs>,
@@ -214,6 +219,13 @@ impl HostedPartition {
         self.dirs.release(&self.name);
     }
 
+    /// Frees the name of a partition whose log has become a copy.
+    pub(super) fn forget(self) {
+        self.log.do_send(Stop);
+        self.dir().logs.remove(&self.name);
+        self.dirs.forget(&self.name);
+    }
+
     /// Stops the partition and starts renaming its directory; the files are removed later. The
     /// future returns the log directory, which the caller must sync.
     pub fn delete(self, unique: Uuid) -> impl Future<Output = Arc<LogDir>> {
@@ -316,14 +328,16 @@ impl PartitionOpener {
             if !partition.replicas.contains(&self.broker) {
                 continue;
             }
+            if let Some(copied) = partition
+                .restored_from()
+                .and_then(|_| self.dirs.retained.making(key.0))
+            {
+                openings.later.push((key, copied));
+                continue;
+            }
             let name = TopicPartition::new(Arc::clone(&topic.name), key.1);
             let recorded = self.dirs.recorded(partition.directory_of(self.broker));
-            let others = OtherReplicas::of(
-                self.broker,
-                &partition.replicas,
-                &partition.isr,
-                &partition.special().eligible,
-            );
+            let others = self.other_replicas(partition);
             let incoming = image.operations.incoming_bytes(&key, self.broker);
             let previous = offline.directories();
             let located = self
@@ -344,36 +358,56 @@ impl PartitionOpener {
             if location.starts_empty {
                 offline.record_recreated(&name);
             }
-            let rules = rules.of(topic);
-            let site = PartitionSite {
-                key,
-                metadata: reassign(rules, partition),
-                recorded,
-                log: LogLoader {
-                    dir: Arc::clone(&location.dir),
-                    duplicates: location.duplicates,
-                    dirs: Arc::clone(&self.dirs),
-                    may_be_elsewhere: location.may_be_elsewhere,
-                    name,
-                    topic_id: key.0,
-                    others,
-                    has_leader: partition.leader != BrokerId::NONE,
-                    is_unverified: recorded == LOST_DIRECTORY
-                        || partition.unverified_isr_member() == Some(self.broker),
-                    config: Arc::clone(&rules.log),
-                    boundary: image.copy_boundary(partition),
-                    random: (self.random)(),
-                    clock: self.clock,
-                },
-            };
+            let dir = Arc::clone(&location.dir);
+            let site = self.site((key, name), (image, partition), rules.of(topic), location);
             let (_, sites) = sites
-                .entry(location.dir.device.id())
-                .or_insert_with(|| (location.dir, Vec::new()));
+                .entry(dir.device.id())
+                .or_insert_with(|| (dir, Vec::new()));
             sites.push(site);
         }
         self.dirs
             .report(offline.finish(self.dirs.missing_directory()));
         sites
+    }
+
+    fn other_replicas(&self, partition: &PartitionImage) -> OtherReplicas {
+        let eligible = &partition.special().eligible;
+        OtherReplicas::of(self.broker, &partition.replicas, &partition.isr, eligible)
+    }
+
+    fn site(
+        &self,
+        (key, name): (PartitionKey, TopicPartition),
+        (image, partition): (&Image, &PartitionImage),
+        rules: &TopicConfig,
+        location: Location,
+    ) -> PartitionSite {
+        let recorded = self.dirs.recorded(partition.directory_of(self.broker));
+        let restoring = partition.restoring_replicas();
+        PartitionSite {
+            key,
+            metadata: reassign(rules, partition),
+            recorded,
+            log: LogLoader {
+                dir: location.dir,
+                duplicates: location.duplicates,
+                dirs: Arc::clone(&self.dirs),
+                may_be_elsewhere: location.may_be_elsewhere,
+                name,
+                topic_id: key.0,
+                others: self.other_replicas(partition),
+                has_leader: partition.leader != BrokerId::NONE,
+                is_unverified: recorded == LOST_DIRECTORY
+                    || partition.unverified_isr_member() == Some(self.broker),
+                config: Arc::clone(&rules.log),
+                boundary: image.copy_boundary(partition),
+                restored_from: partition.restored_from(),
+                is_restoring: restoring.is_some(),
+                may_lead_restored: restoring.is_some_and(|ids| ids.contains(&self.broker)),
+                random: (self.random)(),
+                clock: self.clock,
+            },
+        }
     }
 
     /// Opens partitions of one directory in one job.
@@ -421,7 +455,7 @@ impl PartitionOpener {
                 }
                 Ok(Some(loaded)) => {
                     let directory = dir.device.id();
-                    if site.log.others.rely_on_local_replica() {
+                    if site.log.others.rely_on_local_replica() && !site.log.is_restoring {
                         let replica = (site.key.0, &site.log.name);
                         probe::report(Event::OpenedElectable(replica, loaded.log.log_end_offset()));
                     }
@@ -455,34 +489,27 @@ impl PartitionOpener {
 
     fn start_actors(&self, site: PartitionSite, loaded: LoadedLog) -> HostedPartition {
         let mut log = loaded.log;
-        let unchecked = loaded
-            .unchecked
-            .filter(|_| site.metadata.assignment.replicas.len() > 1);
-        let LogLoader {
-            dir, name, config, ..
-        } = site.log;
+        let is_replicated = site.metadata.assignment.replicas.len() > 1;
+        let LogLoader { dir, name, .. } = site.log;
+        let restored_from = site.log.restored_from;
         let rules = site.metadata.config;
         let (assignment, reassign) = first_assignment(&log, site.metadata);
-        let mut machine = machine::load(
-            &mut log,
-            self.broker,
-            assignment,
-            rules,
-            loaded.stored.high_watermark,
-            self.clock.now(),
-        );
-        if let Some(start) = unchecked {
+        let committed = loaded.stored.high_watermark;
+        let now = self.clock.now();
+        let mut machine = machine::load(&mut log, self.broker, assignment, rules, committed, now);
+        if let Some(start) = loaded.unchecked.filter(|_| is_replicated) {
             *machine.missing_segments_mut() = MissingSegments::unchecked(start);
         }
         let watch =
             |what: &str| PanicWatch::new(format!("{what} {name}"), Arc::clone(&self.on_panic));
         let reader = log.reader();
-        let topic = self.metrics.topics.of(&name.topic);
-        let gauges = Arc::new(PartitionGauges::new(topic));
+        let gauges = Arc::new(PartitionGauges::new(self.metrics.topics.of(&name.topic)));
         let log_gauges = Arc::clone(&gauges);
         let device = Arc::clone(&dir.device);
-        let settings = Arc::clone(&config);
-        let log = LogActor::new(log, device, config, self.clock, log_gauges, watch("log")).start();
+        let config = Arc::clone(&site.log.config);
+        let mut log = LogActor::new(log, device, config, self.clock, log_gauges, watch("log"));
+        log.restored_from = restored_from;
+        let log = log.start();
         let parts = PartitionParts {
             key: site.key,
             name: name.clone(),
@@ -510,8 +537,9 @@ impl PartitionOpener {
             reader,
             gauges,
             actor: log.clone(),
-            config: settings,
+            config: site.log.config,
             cleaned: loaded.stored.cleaned,
+            intact_copy: restored_from.filter(|_| loaded.is_intact_copy),
         };
         dir.logs.add(name.clone(), open_log);
         HostedPartition {
@@ -519,6 +547,8 @@ impl PartitionOpener {
             log,
             counted: ReplicaState::default(),
             may_have_only_copy: false,
+            restored_from,
+            key: site.key,
             name,
             opened_in: dir,
             dirs: Arc::clone(&self.dirs),

@@ -70,6 +70,16 @@ points! {
     TransactionVerifying,
     /// A transaction is decided and its markers are not written yet.
     TransactionDecided,
+    /// The logs of a deleted topic are closed, and are not renamed to copies yet.
+    DeletedLogsClosed,
+    /// A starting broker found the log of a topic that was deleted while it was down.
+    DeletionMissed,
+    /// A copy has its log's name again, and is not open yet.
+    CopyRestored,
+    /// The copies of a deleted topic are about to be removed from a disk that is nearly full.
+    CopiesRemovedForSpace,
+    /// A leader aborts a transaction that was open when its topic was deleted.
+    RestoredTransactionAborted,
 }
 
 /// An event that a node reports to the simulation.

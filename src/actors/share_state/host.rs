@@ -117,7 +117,7 @@ impl Coordinator for ShardContext {
     }
 
     fn notify_shards(host: &ShareStateHost, delta: &Delta) {
-        if !delta.topics_deleted.is_empty() {
+        if !delta.topics_deleted.is_empty() || !delta.topics_released.is_empty() {
             host.broadcast(|| TopicsDeleted);
         }
         if !delta.partitions_changed.is_empty() {

@@ -414,15 +414,12 @@ impl ShareStateShard {
         });
     }
 
-    /// Removes the entries of deleted topics, and those of deletions that are old enough. State is
+    /// Removes the entries of finally deleted topics, and those of deletions that are old enough. State is
     /// created only for topics in the coordinator's image, and no later coordinator has an older image.
     fn delete_orphans(&mut self) {
         let image = self.context.metadata.image();
         let now = self.context.clock.wall();
-        for record in self
-            .states
-            .plan_tombstones(|id| image.topic_by_id(id).is_some(), now)
-        {
+        for record in self.states.plan_tombstones(|id| image.keeps_topic(id), now) {
             self.store(record, None, None);
         }
     }

@@ -8,6 +8,7 @@ use super::{Answer, Audited, CLUSTER, ELEMENTS_MAX, Recorder, answer};
 use crate::admin::config_changes::DELETE;
 use crate::admin::config_resource::ResourceType;
 use crate::connection::Connection;
+use milena_metadata::ConfigTables;
 use milena_metadata::access_rules::group_of_key;
 use milena_security::redaction::{is_key_material, redact_url};
 use milena_settings::config_key::ConfigType;
@@ -35,13 +36,12 @@ macro_rules! by_partition {
 }
 
 /// Returns a setting's value, or [`HIDDEN`] if DescribeConfigs would hide it.
-fn setting(
-    to: &Recorder<'_>,
+pub(super) fn setting(
+    tables: Option<&ConfigTables>,
     resource: Option<ResourceType>,
     key: &str,
     value: Option<&str>,
 ) -> Value {
-    let tables = to.before.as_ref().map(|it| &it.1.tables);
     let known = tables
         .zip(resource)
         .and_then(|(tables, resource)| match resource {
@@ -74,8 +74,9 @@ fn add_settings<'a>(
         Some(kind) => format!("{kind:?}:{name}"),
         None => name.to_owned(),
     };
+    let tables = to.before.as_ref().map(|(_, config)| &*config.tables);
     let changes = Vec::from_iter(changes.map(|(key, operation, value)| {
-        let shown = setting(to, kind, key, value);
+        let shown = setting(tables, kind, key, value);
         if shown.as_str() != value {
             // The message may quote the value.
             answer = answer.map(|(code, _)| (code, None));

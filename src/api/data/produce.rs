@@ -8,6 +8,7 @@
 
 pub(crate) mod producer_admission;
 mod rejections;
+pub(crate) mod renamed_topics;
 mod schema_ids;
 mod validation;
 
@@ -69,6 +70,11 @@ pub(crate) fn handle(
             return Box::pin(std::future::ready(Reply::Close(reason)));
         }
     };
+    if renamed_topics::needs_new_version(&gateway.image.load(), &context.connection, &request) {
+        let reason =
+            "a topic was restored under another name, so the producer must reconnect and name it";
+        return Box::pin(std::future::ready(Reply::Close(reason.to_owned())));
+    }
     if is_worth_releasing {
         request.detach_from_frame();
     }

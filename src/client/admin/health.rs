@@ -127,11 +127,18 @@ impl Admin {
         &self,
         topic: Option<String>,
     ) -> impl Future<Output = Result<ElectionPlans, ClientError>> {
+        self.send_to_any(StatusRequest::PlanElections(topic))
+    }
+
+    /// Sends a request to the first live broker that can be reached.
+    pub(super) fn send_to_any<T: DeserializeOwned + Send + 'static>(
+        &self,
+        request: StatusRequest,
+    ) -> impl Future<Output = Result<T, ClientError>> {
         self.call(async move |call: Call| {
             let mut result = Err(ClientError::Unreachable("no live brokers".to_owned()));
             for broker in call.brokers().await? {
-                let request = StatusRequest::PlanElections(topic.clone());
-                result = send_to(call.clone(), broker, request).await;
+                result = send_to(call.clone(), broker, request.clone()).await;
                 if !matches!(result, Err(ClientError::Unreachable(_))) {
                     break;
                 }
@@ -234,7 +241,7 @@ async fn upgraded_view(call: &Call, earlier: &Connector) -> Option<ClusterHealth
 }
 
 /// An earlier release calls a request that it does not know invalid.
-fn unknown_request(error: ClientError) -> ClientError {
+pub(super) fn unknown_request(error: ClientError) -> ClientError {
     match error {
         ClientError::Refused {
             code: ErrorCode::InvalidRequest,
@@ -244,7 +251,7 @@ fn unknown_request(error: ClientError) -> ClientError {
     }
 }
 
-async fn send_to<T: DeserializeOwned>(
+pub(super) async fn send_to<T: DeserializeOwned>(
     call: Call,
     broker: BrokerId,
     request: StatusRequest,
@@ -265,7 +272,9 @@ async fn send<T: DeserializeOwned>(
     timeout: Duration,
 ) -> Result<T, ClientError> {
     let unknown = match request {
-        StatusRequest::RemoveStray(_) => ClientError::Undecided,
+        StatusRequest::RemoveStray(_)
+        | StatusRequest::UndeleteTopic(_)
+        | StatusRequest::PurgeTopic(_) => ClientError::Undecided,
         _ => ClientError::Unreachable,
     };
     let body =

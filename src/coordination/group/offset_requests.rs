@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::interface::Membership;
 use crate::messages::{CommitOffsets, FetchOffsets, FetchedOffset, GroupError, Reply};
+use crate::topics::Topics;
 use crate::{Now, Step, Ticket};
 use milena_wire::model::Timestamp;
 
@@ -24,6 +25,7 @@ impl Group {
         now: Now,
         request: &CommitOffsets,
         ticket: Ticket,
+        topics: &dyn Topics,
     ) -> Step {
         let checked = self.check_commit(now, request);
         if let Err(error) = &checked {
@@ -32,7 +34,10 @@ impl Group {
         }
         let planned = checked
             .map(|()| CommittedOffsets::plan_commit(&self.id, now.wall, request, &self.config));
-        let step = planned_step(ticket, planned, Reply::CommitOffsets);
+        let mut step = planned_step(ticket, planned, Reply::CommitOffsets);
+        if request.transaction.is_none() {
+            self.save_displaced_offsets(&mut step.records, topics);
+        }
         Step {
             transaction: request.transaction.filter(|_| !step.records.is_empty()),
             ..step
@@ -58,11 +63,17 @@ impl Group {
     pub(super) fn fetch_offsets(
         &self,
         request: &FetchOffsets,
+        topics: &dyn Topics,
     ) -> Result<Vec<FetchedOffset>, GroupError> {
         if let Some(kind) = self.kinds.current() {
             kind.check_fetch(request.member.as_ref().map(|(id, epoch)| (&**id, *epoch)))?;
         }
-        Ok(self.offsets.fetch(request))
+        let mut fetched = self.offsets.fetch(request);
+        if !self.removals.topics.is_empty() {
+            self.offsets
+                .add_unmoved(&mut fetched, &self.removals.topics, topics);
+        }
+        Ok(fetched)
     }
 
     pub(super) fn delete_offsets(

@@ -6,6 +6,7 @@
 //! no entry. Kafka's counterpart is `OffsetMetadataManager`.
 
 mod commit;
+mod deleted_topics;
 mod fetch;
 mod pending;
 mod removal;
@@ -15,6 +16,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::messages::GroupError;
+use milena_wire::model::deleted_topics::parse_alias;
 use milena_wire::model::{Offset, ProducerId, Timestamp};
 use milena_wire::protocol::consumer_offsets::{OffsetValue, Record};
 
@@ -75,7 +77,7 @@ impl CommittedOffsets {
 
     /// Iterates over topic, partition, committed offset and commit time.
     pub fn commits(&self) -> impl Iterator<Item = (&Arc<str>, i32, Offset, Timestamp)> {
-        self.topics.iter().flat_map(|(topic, offsets)| {
+        self.visible().flat_map(|(topic, offsets)| {
             offsets
                 .commits()
                 .map(move |(partition, offset, at)| (topic, partition, offset, at))
@@ -84,12 +86,21 @@ impl CommittedOffsets {
 
     /// Returns the topics that have committed offsets.
     pub fn topics(&self) -> impl Iterator<Item = &Arc<str>> {
-        self.topics.keys()
+        self.visible().map(|(topic, _)| topic)
     }
 
-    /// Returns the topic of each pending offset.
-    pub(super) fn pending_topics(&self) -> impl Iterator<Item = &Arc<str>> {
-        self.pending.iter().map(|(topic, ..)| topic)
+    /// Returns the offsets without those that are kept for deleted topics.
+    fn visible(&self) -> impl Iterator<Item = (&Arc<str>, &TopicOffsets)> {
+        self.topics
+            .iter()
+            .filter(|(topic, _)| parse_alias(topic).is_none())
+    }
+
+    /// Returns all names and aliases that have committed or pending offsets, possibly repeated.
+    pub(super) fn names(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.topics
+            .keys()
+            .chain(self.pending.iter().map(|(topic, ..)| topic))
     }
 
     /// Returns the partitions of a topic that have a committed offset.

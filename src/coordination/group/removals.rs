@@ -13,7 +13,7 @@ use crate::messages::{GroupError, Reply};
 use crate::topics::Topics;
 use crate::{GroupStep, Now, Step, Ticket};
 use milena_wire::model::Moment;
-use milena_wire::protocol::consumer_offsets::GroupRecord;
+use milena_wire::protocol::consumer_offsets::{GroupRecord, Record};
 
 use super::Group;
 use super::offsets::{BatchSpace, Removal};
@@ -21,13 +21,16 @@ use super::offsets::{BatchSpace, Removal};
 /// The backoff after a failed append.
 const RETRY_AFTER: Duration = Duration::from_secs(30);
 
+/// The backoff while an offset cannot move to its restored topic.
+const BLOCKED_BACKOFF: Duration = Duration::from_millis(200);
+
 /// The remaining deletion work of a group.
 #[derive(Debug, Default)]
 pub(super) struct Removals {
     /// Pending DeleteGroups requests.
     deleting: Vec<Ticket>,
-    /// Deleted topics whose offsets must be removed.
-    topics: BTreeSet<Arc<str>>,
+    /// The names and aliases whose offsets may have to be removed or moved.
+    pub(super) topics: BTreeSet<Arc<str>>,
     /// Whether expired offsets remain.
     expiring: bool,
     /// When to continue. `None` if no work remains.
@@ -208,17 +211,41 @@ impl Group {
 
     fn remove_deleted_topic_offsets(&mut self, now: Now, topics: &dyn Topics) -> GroupStep {
         let mut space = BatchSpace::new(self.config.batch_bytes_max);
-        let removal = self.offsets.plan_topics_gone(
-            &self.id,
-            &|topic| self.removals.topics.contains(topic),
-            &|topic| topics.by_name(topic).map(|facts| facts.id),
-            &mut space,
-        );
+        let mut plan =
+            self.offsets
+                .plan_topics_gone(&self.id, &self.removals.topics, topics, &mut space);
+        let is_idle = plan.removal.records.is_empty();
         // Keep the topics until a pass finds no offsets, because this append may still fail.
-        if removal.records.is_empty() {
+        if is_idle && !plan.is_blocked {
             self.removals.topics.clear();
         }
-        self.removals.reschedule(now);
-        Step::append(removal.records).widen()
+        self.removals.topics.append(&mut plan.names);
+        let delay = if is_idle && plan.is_blocked {
+            BLOCKED_BACKOFF
+        } else {
+            Duration::ZERO
+        };
+        self.removals.reschedule(Now {
+            moment: now.moment + delay,
+            ..now
+        });
+        Step::append(plan.removal.records).widen()
+    }
+
+    /// Adds the records that save the offsets of deleted topics from being overwritten by `commits`.
+    pub(super) fn save_displaced_offsets(
+        &mut self,
+        commits: &mut Vec<Record>,
+        topics: &dyn Topics,
+    ) {
+        if self.removals.topics.is_empty() {
+            return;
+        }
+        for record in self.offsets.plan_displaced(commits, topics) {
+            if let Record::Offset { topic, .. } = &record {
+                self.removals.topics.insert(Arc::clone(topic));
+            }
+            commits.push(record);
+        }
     }
 }

@@ -111,8 +111,8 @@ impl ShareGroup {
     }
 
     /// Returns the partitions that have delivery state.
-    pub(super) fn initialized(&self) -> &StateTopics {
-        &self.state.partitions.initialized
+    pub(super) fn initialized(&self) -> StateTopics {
+        partitions::live_topics(&self.state.partitions)
     }
 
     /// Returns the partitions that have delivery state, and those for which members wait.

@@ -9,6 +9,7 @@ mod migration;
 mod mixed;
 mod offsets;
 mod random;
+mod retained_topics;
 mod share;
 mod share_random;
 mod transactions;

@@ -157,6 +157,7 @@ fn every_topic_key_reaches_its_setting() {
             crate::controller::PENDING_FACTOR,
             crate::internal_topics::REGISTRY_OWNS,
             crate::topic_policy::PROTECTION,
+            "milena.deleted.retention.ms",
             "milena.share.scheduled",
         ]
         .contains(&name)

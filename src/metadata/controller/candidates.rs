@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::image::{Image, PartitionImage};
 use milena_wire::model::election::{Candidate, LogEnd, ReplicaState};
-use milena_wire::model::{BrokerId, LeaderEpoch, TopicId};
+use milena_wire::model::{BrokerId, LeaderEpoch, Offset, TopicId};
 
 /// A topic id and a partition index.
 pub(super) type Key = (TopicId, i32);
@@ -33,14 +33,25 @@ pub struct ReportedReplica {
     pub log_end: Option<LogEnd>,
 }
 
+/// The replicas in a [`LogEndReport`] that were restored from an intact copy, with their log start
+/// offsets. Sorted by partition.
+pub type IntactCopies = Vec<((TopicId, i32), Offset)>;
+
 /// The latest report of each broker.
 #[derive(Debug, Default)]
-pub(super) struct LogEnds(BTreeMap<BrokerId, LogEndReport>);
+pub(super) struct LogEnds(BTreeMap<BrokerId, (LogEndReport, IntactCopies)>);
 
 impl LogEnds {
-    pub(super) fn insert(&mut self, image: &Image, report: LogEndReport) {
-        self.0.insert(report.broker, report);
+    pub(super) fn insert(&mut self, image: &Image, report: LogEndReport, intact: IntactCopies) {
+        self.0.insert(report.broker, (report, intact));
         self.0.retain(|id, _| image.brokers.contains_key(id));
+    }
+
+    /// Returns the start offset of a replica that its latest report lists as an intact copy.
+    pub(super) fn intact_start(&self, broker: BrokerId, key: Key) -> Option<Offset> {
+        let (_, intact) = self.0.get(&broker)?;
+        let place = intact.binary_search_by_key(&key, |(key, _)| *key);
+        Some(intact.get(place.ok()?)?.1)
     }
 
     /// Returns the replicas of a partition, in assignment order.
@@ -86,7 +97,7 @@ impl LogEnds {
     }
 
     fn find(&self, broker: BrokerId, broker_epoch: i64, key: Key) -> Option<&ReportedReplica> {
-        let report = self.0.get(&broker);
+        let report = self.0.get(&broker).map(|(report, _)| report);
         let replicas = &report
             .filter(|it| it.broker_epoch == broker_epoch)?
             .replicas;

@@ -170,7 +170,7 @@ fn affected_bytes(image: &Image, record: &MetadataRecord) -> usize {
         MetadataRecord::Config { resource, .. } => of_resource(resource),
         MetadataRecord::RemoveTopic { id } => image
             .topic_by_id(id)
-            .and_then(|topic| of_resource(&topic_resource(&topic.name))),
+            .and_then(|topic| of_resource(&ConfigResource::topic(&topic.name))),
         MetadataRecord::Acl { acl } | MetadataRecord::RemoveAcl { acl } => {
             security.acls.contains(acl).then(|| acl_bytes(acl))
         }
@@ -211,13 +211,6 @@ fn stored_bytes(record: &MetadataRecord) -> usize {
         } => quota_bytes(entity),
         MetadataRecord::DelegationToken { token } => token_bytes(token),
         _ => 0,
-    }
-}
-
-pub(super) fn topic_resource(name: &str) -> ConfigResource {
-    ConfigResource {
-        kind: ResourceKind::Topic,
-        name: name.to_owned(),
     }
 }
 
@@ -262,7 +255,7 @@ impl Planner<'_, '_> {
         values: &ConfigValues,
         placed: &[Replicas],
     ) -> Result<(), Refusal> {
-        let resource = topic_resource(name);
+        let resource = ConfigResource::topic(name);
         let is_small = config_bytes(&resource, values) <= 8 * ENTRY_BYTES;
         if is_internal(name) && is_small && placed.len() <= INTERNAL_PARTITIONS_MAX {
             return Ok(());

@@ -108,7 +108,9 @@ impl Planner<'_, '_> {
             // A tool that does not know these keys would otherwise lift a deny or a protection, or
             // release all waiting records.
             let is_kept = |key: &str| {
-                access_rules::is_rule_key(key) || crate::share_settings::is_delay_key(key)
+                access_rules::is_rule_key(key)
+                    || crate::share_settings::is_delay_key(key)
+                    || crate::deleted_topics::is_retention_key(key)
             };
             for (key, value) in before.iter().filter(|(key, _)| is_kept(key)) {
                 after.entry(key.clone()).or_insert_with(|| value.clone());

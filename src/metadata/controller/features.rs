@@ -18,7 +18,7 @@ use crate::operations_image::OperationsImage;
 use crate::records::MetadataRecord;
 use crate::refusal::Refusal;
 use crate::share_settings::{DELAYS_LEVEL, are_delays_in_use};
-use milena_wire::model::{mirror, operations};
+use milena_wire::model::{deleted_topics, mirror, operations};
 
 pub const METADATA_VERSION: &str = "metadata.version";
 
@@ -98,7 +98,7 @@ const ELR_VERSION: &str = "eligible.leader.replicas.version";
 /// Unset, it allows the records of stored format 2. Level 1 adds reassignments and eligible leader
 /// replicas; level 2 adds ACLs, credentials, quotas and delegation tokens; level 3 adds tiered
 /// storage; level 4 adds broker modes and rebalances; level 5 adds the [`access_rules`]; level 6
-/// adds mirrors, and level 7 their promotion without a control record.
+/// adds mirrors; level 7 adds their promotion without a control record, and retains deleted topics.
 pub const RECORDS_VERSION: &str = "milena.metadata.version";
 pub const RECORDS_VERSION_MAX: i16 = 7;
 
@@ -110,7 +110,7 @@ pub fn records_level(image: &Image) -> i16 {
 }
 
 /// Checks that [`RECORDS_VERSION`] has at least the level `needed`.
-pub(crate) fn require_level(image: &Image, needed: i16) -> Result<(), Refusal> {
+pub fn require_level(image: &Image, needed: i16) -> Result<(), Refusal> {
     let level = records_level(image);
     if level >= needed {
         return Ok(());
@@ -212,6 +212,10 @@ impl Planner<'_, '_> {
                 "The cluster has groups, ACLs for address ranges, a topic policy or protected topics, which nodes at that level ignore."
             } else if loses(DELAYS_LEVEL) && are_delays_in_use(self.image()) {
                 "The cluster has share groups with a backoff or topics with a schedule, which nodes at that level ignore."
+            } else if loses(deleted_topics::LEVEL)
+                && crate::deleted_topics::are_in_use(self.image())
+            {
+                "The cluster retains deleted topics, has restored ones, or has keys for them, which nodes at that level cannot read. `milena topics --list --deleted` shows what to purge."
             } else {
                 return None;
             },

@@ -152,6 +152,11 @@ impl<A> Pipeline<A> {
         self.leads().then_some(&self.controller)
     }
 
+    /// See [`Controller::set_time`].
+    pub fn set_time(&mut self, now: milena_wire::model::Timestamp) {
+        self.controller.set_time(now);
+    }
+
     /// Plans a request, or fails it if this node cannot plan now.
     pub fn handle(&mut self, request: Request, caller: A, random: Random<'_>) -> Vec<Step<A>> {
         if let Some(reason) = self.unavailable() {

@@ -9,7 +9,8 @@ use std::borrow::Cow;
 
 use serde::{Deserialize, Serialize};
 
-use super::candidates::LogEndReport;
+use super::candidates::{IntactCopies, LogEndReport};
+use super::deleted_topics::RetentionChange;
 use super::features::FeatureUpdate;
 use super::mirrors::MirrorChange;
 use super::operations::{LoadReport, LoadSummary};
@@ -149,6 +150,13 @@ pub enum Request {
     DescribeSlowCopies,
     /// Reports a broker's logs of partitions without a leader. The reply is [`Reply::Done`].
     ReportLogEnds(LogEndReport),
+    /// Like [`Request::ReportLogEnds`], from a broker that has restored some of those logs.
+    ReportCopies {
+        report: LogEndReport,
+        intact: IntactCopies,
+    },
+    /// Restores or purges deleted topics.
+    ChangeRetention(RetentionChange),
     /// Holds the automatic unclean elections that are due. The reply is [`Reply::Done`].
     AdvanceElections,
     /// Returns the outcomes that unclean elections would have, for one topic or for all.
@@ -183,6 +191,7 @@ impl Request {
                 | Request::DescribeLoad
                 | Request::DescribeSlowCopies
                 | Request::ReportLogEnds(_)
+                | Request::ReportCopies { .. }
                 | Request::AdvanceElections
         )
     }
@@ -389,6 +398,7 @@ pub enum Reply {
     PlanElections(ElectionPlans),
     /// An error for the whole change, or one result for each of its topics.
     Mirror(Result<Vec<Result<(), Refusal>>, Refusal>),
+    ChangeRetention(Result<(), Refusal>),
     /// The reply to a request that has no result.
     Done,
 }

@@ -4,6 +4,7 @@
 mod brokers;
 mod capacity;
 mod configs;
+mod deleted_topics;
 mod directories;
 mod elections;
 mod history;

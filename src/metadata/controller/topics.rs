@@ -4,13 +4,12 @@ use std::collections::BTreeMap;
 
 use super::PARTITIONS_PER_REQUEST_MAX;
 use super::Planner;
-use super::capacity::topic_resource;
 use super::partitions::{Replicas, too_many_partitions};
 use super::requests::{CreatedTopic, CreatedTopicConfig, DeletedTopic, NewTopic, TopicRef};
 use crate::access_rules;
 use crate::config_check::{check_amount, check_topic};
 use crate::image::ConfigValues;
-use crate::records::MetadataRecord;
+use crate::records::{ConfigResource, MetadataRecord};
 use crate::refusal::Refusal;
 use crate::topic_policy::{NameRule, PARTITIONS, PROTECTION, REPLICATION_FACTOR, is_protected};
 use milena_wire::model::{BrokerId, InvalidTopicName, Uuid, validate_topic_name};
@@ -72,12 +71,13 @@ impl Planner<'_, '_> {
             configs: self.effective_configs(&values),
         };
         if !validate_only {
-            self.write_topic(topic.name, created.id, values, placed);
+            self.write_topic(topic.name, created.id, values);
+            self.write_partitions(created.id, 0, placed);
         }
         Ok(created)
     }
 
-    fn enforce_policy(
+    pub(super) fn enforce_policy(
         &self,
         name: &str,
         values: &ConfigValues,
@@ -95,22 +95,22 @@ impl Planner<'_, '_> {
         policy.check_settings(name, None, &self.topic_layers("").with_topic_values(values))
     }
 
-    fn write_topic(&mut self, name: String, id: Uuid, values: ConfigValues, placed: Vec<Replicas>) {
+    /// Writes a topic and its configuration, without its partitions.
+    pub(super) fn write_topic(&mut self, name: String, id: Uuid, values: ConfigValues) {
         self.write(MetadataRecord::Topic {
             name: name.clone(),
             id,
         });
         for (key, value) in values {
             self.write(MetadataRecord::Config {
-                resource: topic_resource(&name),
+                resource: ConfigResource::topic(&name),
                 key,
                 value: Some(value),
             });
         }
-        self.write_partitions(id, 0, placed);
     }
 
-    fn validate_name(&self, name: &str) -> Result<(), Refusal> {
+    pub(super) fn validate_name(&self, name: &str) -> Result<(), Refusal> {
         if name == CLUSTER_METADATA {
             return Err(Refusal::InvalidRequest(format!(
                 "Creation of internal topic {CLUSTER_METADATA} is prohibited."
@@ -130,7 +130,7 @@ impl Planner<'_, '_> {
         }
     }
 
-    fn validate_configs(&self, topic: &NewTopic) -> Result<ConfigValues, Refusal> {
+    pub(super) fn validate_configs(&self, topic: &NewTopic) -> Result<ConfigValues, Refusal> {
         let nulls: Vec<&str> = topic
             .configs
             .iter()
@@ -248,25 +248,18 @@ impl Planner<'_, '_> {
                         ),
                     ),
                 };
-                let topic = found.ok_or(refusal)?;
+                let topic = found.cloned().ok_or(refusal)?;
                 if is_protected(self.image(), &topic.name) {
                     return Err(Refusal::PolicyViolation(format!(
                         "Topic {} has {PROTECTION}=true. Remove that key before you delete the topic.",
                         topic.name
                     )));
                 }
-                let deleted = DeletedTopic {
+                self.remove_topic(&topic);
+                Ok(DeletedTopic {
                     name: topic.name.to_string(),
                     id: topic.id,
-                };
-                if self.uses_tier(topic) || self.may_have_snapshots(topic) {
-                    self.write(MetadataRecord::RemoteDeletion {
-                        topic_id: deleted.id,
-                        is_pending: true,
-                    });
-                }
-                self.write(MetadataRecord::RemoveTopic { id: deleted.id });
-                Ok(deleted)
+                })
             })
             .collect()
     }

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::candidates::{
-    Key, LogEndReport, LogEnds, has_unreported, most_complete, requested_leader,
+    IntactCopies, Key, LogEndReport, LogEnds, has_unreported, most_complete, requested_leader,
 };
 use super::partition_changes::can_lead;
 use super::requests::{Election, Request};
@@ -32,7 +32,7 @@ const PLANS_MAX: usize = 10_000;
 /// The active controller's volatile state.
 #[derive(Debug, Default)]
 pub(super) struct RecoveryState {
-    log_ends: LogEnds,
+    pub(super) log_ends: LogEnds,
     /// The automatic elections that are being delayed.
     waits: BTreeMap<Key, Wait>,
     /// The metadata version in which no election was due.
@@ -80,10 +80,13 @@ impl Controller {
 
 impl Planner<'_, '_> {
     /// Stores a broker's report, and holds the elections that waited for it.
-    pub(super) fn report_log_ends(&mut self, report: LogEndReport) {
+    pub(super) fn report_log_ends(&mut self, report: LogEndReport, intact: IntactCopies) {
         let keys: Vec<Key> = report.replicas.iter().map(|it| it.partition).collect();
         let image = self.image().clone();
-        self.controller.recovery.log_ends.insert(&image, report);
+        self.controller
+            .recovery
+            .log_ends
+            .insert(&image, report, intact);
         for (id, index) in keys {
             let topic = image.topic_by_id(&id);
             if let Some(partition) = topic.and_then(|topic| leaderless(topic, index)) {
@@ -121,6 +124,21 @@ impl Planner<'_, '_> {
     ) {
         let key = (topic.id, index);
         let candidates = self.candidates(key, partition);
+        let leader_epoch = partition.leader_epoch;
+        let mut wait = wait
+            .filter(|wait| wait.leader_epoch == leader_epoch)
+            .unwrap_or(Wait {
+                leader_epoch,
+                ..Wait::default()
+            });
+        if let Some(in_sync) = partition.restoring_replicas() {
+            let (copies, is_unreported) = self.intact_copies(key, in_sync, &candidates);
+            if !copies.is_empty() && is_unreported && wait.total < REPORT_TIMEOUT {
+                return self.delay_election(key, wait);
+            }
+            self.controller.recovery.waits.remove(&key);
+            return self.elect_restored(key, partition, &copies);
+        }
         let Some(best) = most_complete(&candidates) else {
             return;
         };
@@ -132,13 +150,6 @@ impl Planner<'_, '_> {
         } else {
             return;
         };
-        let leader_epoch = partition.leader_epoch;
-        let mut wait = wait
-            .filter(|wait| wait.leader_epoch == leader_epoch)
-            .unwrap_or(Wait {
-                leader_epoch,
-                ..Wait::default()
-            });
         let is_unreported = has_unreported(&candidates);
         if !is_unreported {
             wait.for_reports = Duration::ZERO;
@@ -148,11 +159,15 @@ impl Planner<'_, '_> {
             && candidates.iter().any(|it| it.state.may_return())
             && wait.total < self.replica_timeout();
         if awaits_report || awaits_replica {
-            self.controller.recovery.waits.insert(key, wait);
-            self.controller.recovery.idle_at = None;
+            self.delay_election(key, wait);
         } else {
             self.elect_unclean(key, best.broker);
         }
+    }
+
+    fn delay_election(&mut self, key: Key, wait: Wait) {
+        self.controller.recovery.waits.insert(key, wait);
+        self.controller.recovery.idle_at = None;
     }
 
     fn replica_timeout(&self) -> Duration {
@@ -199,11 +214,18 @@ impl Planner<'_, '_> {
     /// Returns the outcomes that requested unclean elections would have.
     pub(super) fn plan_elections(&self, topic: Option<&str>) -> ElectionPlans {
         let plan = |(topic, index, partition): Leaderless<'_>| {
-            let candidates = self.candidates((topic.id, index), partition);
+            let mut candidates = self.candidates((topic.id, index), partition);
+            let leader = requested_leader(&candidates).map(|leader| leader.broker);
+            // An online replica with an intact copy would lead a restored partition already.
+            if partition.restoring_replicas().is_some() {
+                for candidate in &mut candidates {
+                    candidate.was_in_sync &= candidate.state.log_end().is_none();
+                }
+            }
             ElectionPlan {
                 topic: topic.name.to_string(),
                 partition: index,
-                leader: requested_leader(&candidates).map(|leader| leader.broker),
+                leader,
                 candidates,
             }
         };

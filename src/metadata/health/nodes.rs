@@ -213,7 +213,7 @@ fn directory_problem(broker: BrokerId, directory: &DirectoryStatus) -> Option<Pr
                 Severity::Warning,
                 Kind::DiskNearlyFull,
                 format!("is on a disk that is {percent}% full{}", directory.forecast),
-                "enlarge the disk, shorten the retention, move replicas, or remove the directories that `milena log-dirs --list-strays` shows",
+                "enlarge the disk, shorten the retention, move replicas, purge what `milena topics list --deleted` shows, or remove the directories that `milena log-dirs --list-strays` shows",
             )
         }
     };

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use crate::deleted_topics::RestoredPartition;
 use crate::mirrors::MirrorPartition;
 use crate::records::MetadataRecord;
 use crate::special_replicas::SpecialReplicas;
@@ -32,6 +33,8 @@ pub struct PartitionImage {
     pub first_copy_restarts: Option<u8>,
     /// See [`Image::copy_boundary`](super::Image::copy_boundary). It outlasts the mirror.
     pub first_own_epoch: Option<LeaderEpoch>,
+    /// `Some` if the partition's topic has been deleted and restored.
+    pub(crate) restored: Option<Arc<RestoredPartition>>,
 }
 
 static NO_SPECIAL_REPLICAS: SpecialReplicas = SpecialReplicas {
@@ -137,11 +140,35 @@ impl PartitionImage {
                 partition,
                 epoch: epoch.0,
             });
+        let restored = self
+            .restored
+            .as_deref()
+            .map(|restored| MetadataRecord::RestoredPartition {
+                topic_id,
+                partition,
+                restored: restored.clone(),
+            });
         std::iter::once(whole).chain(special).chain(
-            [remote, mirror, first_copy, first_own_epoch]
+            [remote, mirror, first_copy, first_own_epoch, restored]
                 .into_iter()
                 .flatten(),
         )
+    }
+
+    /// Starts a new leader epoch. A leader ends the wait of a restored partition.
+    pub(crate) fn set_leader(&mut self, leader: BrokerId) {
+        self.leader = leader;
+        self.leader_epoch = LeaderEpoch(self.leader_epoch.0.saturating_add(1));
+        if leader != BrokerId::NONE
+            && let Some(restored) = &mut self.restored
+            && restored.in_sync.is_some()
+        {
+            Arc::make_mut(restored).in_sync = None;
+        }
+    }
+
+    pub(crate) fn set_special(&mut self, special: SpecialReplicas) {
+        self.special = (special != NO_SPECIAL_REPLICAS).then(|| Arc::new(special));
     }
 
     /// Replays a `PartitionReassignment` or `EligibleLeaders` record.
@@ -164,7 +191,7 @@ impl PartitionImage {
             }
             _ => {}
         }
-        self.special = (special != NO_SPECIAL_REPLICAS).then(|| Arc::new(special));
+        self.set_special(special);
     }
 
     /// Returns the log directory of this broker's replica; zero if it is unassigned or the broker

@@ -100,6 +100,8 @@ messages! {
     32 PlanElections { topic }
     33 DescribeSlowCopies {}
     34 Mirror { name, change, now }
+    35 ReportCopies { report, intact }
+    36 ChangeRetention(change)
 }
 
 messages! {
@@ -134,6 +136,7 @@ messages! {
     28 Done {}
     29 DescribeSlowCopies(copies)
     30 Mirror(results)
+    31 ChangeRetention(done)
 }
 
 /// A reply with the metadata log index that it reflects.

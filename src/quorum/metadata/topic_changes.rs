@@ -18,19 +18,58 @@ pub(super) fn log_changes(delta: &Delta, before: &Image, after: &Image) {
     }
 }
 
-fn lines(delta: &Delta, before: &Image, after: &Image) -> Vec<String> {
+/// Returns the lines about created, deleted and purged topics.
+fn lifecycle(delta: &Delta, before: &Image, after: &Image) -> Vec<String> {
     let created = delta.topics_created.iter().map(|topic| {
         let values = after
             .config(ResourceKind::Topic, &topic.name)
             .map(|values| changes(&ConfigValues::new(), values));
         let count = format!("partitions={}", topic.partitions.len());
-        let facts = std::iter::once(count).chain(values.unwrap_or_default());
+        let restored = after.deleted.restoration(&topic.id);
+        let restored = restored
+            .map(|restored| format!("restored from the deleted topic {}", restored.former_name));
+        let facts = restored
+            .into_iter()
+            .chain([count])
+            .chain(values.unwrap_or_default());
         format!("{}: {}", topic.name, facts.collect::<Vec<_>>().join(", "))
     });
-    let deleted = delta
-        .topics_deleted
+    let deleted = delta.topics_deleted.iter().map(|topic| {
+        let retained = after
+            .deleted
+            .get(&topic.id)
+            .map(|_| format!(", retained with id {}", topic.id));
+        let count = topic.partitions.len();
+        format!(
+            "{}: partitions={count}{}",
+            topic.name,
+            retained.unwrap_or_default()
+        )
+    });
+    let purged = delta
+        .topics_released
         .iter()
-        .map(|topic| format!("{}: partitions={}", topic.name, topic.partitions.len()));
+        .filter(|id| !after.keeps_topic(id));
+    let purged = purged.filter_map(|id| {
+        let reason = if delta.topics_deleted.is_empty() {
+            ""
+        } else {
+            ", probably because of milena.deleted.partitions.max"
+        };
+        Some(format!(
+            "{}: id {id}{reason}",
+            before.deleted.get(id)?.topic.name
+        ))
+    });
+    [
+        summarize("created", created),
+        summarize("deleted", deleted),
+        summarize("purged", purged),
+    ]
+    .concat()
+}
+
+fn lines(delta: &Delta, before: &Image, after: &Image) -> Vec<String> {
     let mut grown = BTreeMap::new();
     for partition in delta
         .partitions_changed
@@ -54,8 +93,7 @@ fn lines(delta: &Delta, before: &Image, after: &Image) -> Vec<String> {
         );
         format!("{}: {}", topic.name, facts.join(", "))
     });
-    let mut lines = summarize("created", created);
-    lines.extend(summarize("deleted", deleted));
+    let mut lines = lifecycle(delta, before, after);
     lines.extend(summarize("changed", grown.chain(changed)));
     let others = delta
         .configs_changed

@@ -15,6 +15,7 @@
 use serde::{Deserialize, Serialize};
 
 use milena_metadata::MetadataRecord;
+use milena_metadata::deleted_topics::{Restoration, RestoredPartition, Retention};
 use milena_metadata::mirrors::{Mirror, MirrorPartition, MirrorTopic, TransactionOutcome};
 use milena_metadata::records::{
     BrokerMode, ConfigResource, EndpointRecord, FencingReason, PlannedMove,
@@ -62,6 +63,9 @@ const LEVELS: &[(u16, u16, i16)] = &[
     (32, 0, 7),
     (33, 0, 7),
     (34, 0, 7),
+    (35, 0, 7),
+    (36, 0, 7),
+    (37, 0, 7),
 ];
 
 fn level_in(levels: &[(u16, u16, i16)], kind: u16, version: u16) -> Option<i16> {
@@ -226,6 +230,9 @@ kinds! {
         32 FirstCopy { topic_id: TopicId, partition: i32, restarts: Option<u8> }
         33 FirstOwnEpoch { topic_id: TopicId, partition: i32, epoch: i32 }
         34 TransactionOutcomes { outcomes: Vec<TransactionOutcome> }
+        35 RetainTopic { id: TopicId, retention: Box<Retention> }
+        36 RestoredTopic { id: TopicId, restoration: Restoration }
+        37 RestoredPartition { topic_id: TopicId, partition: i32, restored: RestoredPartition }
     }
 }
 

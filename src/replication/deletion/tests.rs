@@ -10,6 +10,8 @@ fn causes() -> Vec<Cause> {
     let mut causes = vec![
         Cause::GroupOffsets,
         Cause::TruncatedRecords,
+        Cause::DeletedTopics,
+        Cause::DeletedTopicSpace,
         Cause::SpareCopy,
         Cause::RemoteObjects,
         Cause::UploadedSegments,
@@ -53,6 +55,8 @@ fn row(cause: Cause) -> &'static str {
         Cause::SourceStart { .. } => "Records that the source",
         Cause::GroupOffsets => "The expiry of group offsets",
         Cause::TruncatedRecords => "The expiry of truncated records",
+        Cause::DeletedTopics => "The expiry of deleted topics",
+        Cause::DeletedTopicSpace => "The copies of deleted topics",
         Cause::SpareCopy => "The old copy",
         Cause::RemoteObjects => "Deletions in the object store",
         Cause::UploadedSegments => "The removal of uploaded segments",

@@ -153,7 +153,7 @@ impl BackupWriter {
             topics, time_ms, ..
         } = previous.unwrap_or_default();
         let image = self.image.load_full();
-        let is_known = |id| image.topics.contains_key(id) || image.remote_deletions.contains(id);
+        let is_known = |id| image.keeps_topic(id) || image.remote_deletions.contains(id);
         if topics.iter().any(|topic| is_known(&topic.id)) {
             return Ok(Timestamp(time_ms));
         }

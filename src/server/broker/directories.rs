@@ -1,5 +1,5 @@
 //! Starts the actors that manage the log directories: the reporters, which inform the controller,
-//! and the mover, which moves replicas between directories.
+//! the mover, which moves replicas between directories, and the keeper of deleted topics' copies.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -12,6 +12,7 @@ use super::disks::Disks;
 use super::quorum::Quorum;
 use super::{Environment, Fatal, fatal};
 use milena_actors::control_plane::MetadataChanged;
+use milena_actors::log_dir::copies::keeper::CopyKeeper;
 use milena_actors::log_dir::log_end_reporter::LogEndReporter;
 use milena_actors::log_dir::reporter::{
     CordonedSource, Failures, LogDirReporter, SetController, SetHosts, StopReporting,
@@ -36,6 +37,7 @@ pub(super) struct DirectoryServices {
     pub(super) reporter: Addr<LogDirReporter>,
     pub(super) mover: Addr<Mover>,
     log_ends: Addr<LogEndReporter>,
+    copies: Addr<CopyKeeper>,
 }
 
 impl DirectoryServices {
@@ -63,6 +65,14 @@ impl DirectoryServices {
         .start();
         dirs.report_to(reporter.clone().recipient(), &reporter.clone().recipient());
         let log_ends = LogEndReporter::new(node, Arc::clone(&dirs), watch("log ends")).start();
+        let random = Arc::clone(&environment.random);
+        let copies = CopyKeeper::new(
+            node,
+            Arc::clone(&dirs),
+            clock,
+            random,
+            watch("deleted topics"),
+        );
         let threads =
             EffectiveConfig::of_file(&tables).get(key!("num.replica.alter.log.dirs.threads"));
         let mover = Mover::new(MoverParts {
@@ -78,6 +88,7 @@ impl DirectoryServices {
             reporter,
             mover: mover.start(),
             log_ends,
+            copies: copies.start(),
         }
     }
 
@@ -86,6 +97,7 @@ impl DirectoryServices {
         vec![
             self.reporter.clone().recipient(),
             self.log_ends.clone().recipient(),
+            self.copies.clone().recipient(),
         ]
     }
 
@@ -104,6 +116,7 @@ impl Drop for DirectoryServices {
     fn drop(&mut self) {
         self.reporter.do_send(StopReporting);
         self.log_ends.do_send(StopReporting);
+        self.copies.do_send(StopReporting);
     }
 }
 

@@ -74,6 +74,8 @@ pub(super) struct Disks {
 struct FoundPartitions {
     first: BTreeMap<TopicPartition, usize>,
     duplicates: BTreeMap<TopicPartition, Vec<usize>>,
+    /// The copies of deleted partitions.
+    retained: Vec<(log_dir::retained::Key, DirectoryId)>,
 }
 
 impl FoundPartitions {
@@ -100,8 +102,7 @@ impl Disks {
         world: &World,
         cluster: Option<ClusterId>,
     ) -> Result<Disks, StartError> {
-        let disk = Arc::clone(&environment.disk);
-        let random = &environment.random;
+        let Environment { disk, random, .. } = environment;
         let shared = SharedLimits::new(config, cluster.is_none());
         let FoundDirectories {
             cluster: cluster_id,
@@ -132,6 +133,8 @@ impl Disks {
         for (index, mut taken) in taken.into_iter().enumerate() {
             taken.adopt_log_starts(disk.as_ref(), world.clock.wall());
             found.note(index, &taken.partitions);
+            let retained = taken.retained.iter().map(|key| (*key, taken.id));
+            found.retained.extend(retained);
             warn_about_unused(&taken);
             let dir = taken.path.clone();
             let left = taken.copies.clone();
@@ -152,6 +155,7 @@ impl Disks {
         let dir_actors = dirs.iter().enumerate().map(start).collect();
         let log_dirs =
             LogDirs::new(dirs, found.first).with_faults(unusable, absent, found.duplicates, known);
+        log_dirs.retained.extend(found.retained);
         Ok(Disks {
             tier,
             hold: shared.hold,
@@ -163,7 +167,7 @@ impl Disks {
             last_epoch,
             copies,
             watchdog,
-            disk,
+            disk: Arc::clone(disk),
             random: Arc::clone(random),
             dir_actors,
             _locks: locks,

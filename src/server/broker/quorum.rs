@@ -121,13 +121,14 @@ impl Quorum {
         let sessions = SessionTimes::new(config);
         let mut own =
             controller(config, environment, &quorum, &metadata, watch).with_space_check(space);
+        if !world.is_in_memory(disk) {
+            let (time, clock) = (disks.hold.majority_time().clone(), world.clock);
+            own = own.retaining_topics(move || time.stamp(clock));
+        }
         if let Some(cluster) = &cluster {
             let members = quorum.clone().recipient();
-            own = with_cluster_duties(own, cluster, config, world, sessions).with_operations(
-                members,
-                &environment.metrics,
-                world.threads.clone(),
-            );
+            own = with_cluster_duties(own, cluster, config, world, sessions);
+            own = own.with_operations(members, &environment.metrics, world.threads.clone());
         }
         let own = start_controller(own, &quorum);
         let (status, members, controller, heartbeats) = match &cluster {

@@ -55,6 +55,7 @@ use milena_metadata::Image;
 use milena_metadata::controller::BrokerRegistration;
 use milena_net::{ConnectionQuota, Shutdown};
 use milena_quorum::metadata::{FileReloaded, MetadataActor};
+use milena_wire::CollectTree as _;
 use milena_wire::model::{BrokerId, TopicId};
 
 /// How long a stop waits for idle actors to exit.
@@ -224,6 +225,11 @@ impl Running {
         }
         let registered = Registered(self.broker_epoch);
         self.directory_services.reporter.do_send(registered);
+        let retained = image
+            .deleted
+            .oldest_first()
+            .map(|retained| retained.topic.id);
+        let all_deleted = Arc::new(retained.chain(deleted.iter().copied()).collect_tree());
         self.disks
             .handle_leftover_partitions(Arc::clone(&image), broker, deleted);
         let copies = std::mem::take(&mut self.disks.copies).into_iter();
@@ -231,9 +237,10 @@ impl Running {
             let key = replica_here(&image, &copy.name, broker);
             (copy, key)
         };
-        self.directory_services
-            .mover
-            .do_send(Resume(copies.map(known).collect()));
+        self.directory_services.mover.do_send(Resume {
+            copies: copies.map(known).collect(),
+            deleted: all_deleted,
+        });
     }
 
     /// Makes the broker's components visible to monitoring.

@@ -43,6 +43,12 @@ pub struct World {
 }
 
 impl World {
+    /// Whether a broker with this disk loses its data when it stops. The disks of a simulation are in
+    /// memory too, but stand for real ones.
+    pub(super) fn is_in_memory(&self, disk: &dyn milena_storage::disk::Disk) -> bool {
+        self.threads.has_threads() && !disk.waits()
+    }
+
     /// Returns the real clock, network and threads.
     pub fn system() -> World {
         World {

@@ -77,6 +77,7 @@ mod transactional_client;
 mod transactions;
 mod trial;
 mod unclean_elections;
+mod undelete;
 mod upgrade;
 mod warnings;
 
@@ -161,6 +162,22 @@ fn a_timeout_during_an_append_does_not_overwrite_its_records() {
 fn a_share_group_keeps_queue_semantics_under_faults() {
     let plan = |simulation: &Simulation| Plan::for_cluster(simulation).with(Workload::ShareGroup);
     try_seeds(plan, 2, CLUSTER_MINUTES);
+}
+
+#[test]
+fn restored_topics_have_their_records_under_faults() {
+    let plan = |simulation: &Simulation| {
+        let plan = match simulation.below(6) {
+            0 => Plan::for_single_broker(simulation).with_only(Workload::TopicChurn),
+            _ => Plan::for_cluster(simulation).with(Workload::TopicChurn),
+        };
+        if simulation.below(4) == 0 {
+            plan.tiered(simulation)
+        } else {
+            plan
+        }
+    };
+    try_seeds(plan, 2, 1);
 }
 
 #[test]

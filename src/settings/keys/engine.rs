@@ -32,6 +32,16 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .cluster_wide()
         .doc("How long the controller waits for replicas that are down before it elects the most complete of the others, in milliseconds. It applies when the last ISR member has returned from a power loss or a disk failure, and to an automatic unclean election that would choose an empty replica. Raise it if your machines take longer to return after a power loss.")
         .deviates(MILENA_SPECIFIC),
+    long("milena.deleted.retention.ms", "86400000")
+        .at_least(0)
+        .cluster_wide()
+        .doc("How long a deleted topic can be restored, in milliseconds. With 0, and in a broker in memory, deletion is final. The controller applies the dynamic value, or else its own, when it deletes a topic.")
+        .deviates(MILENA_SPECIFIC),
+    int("milena.deleted.partitions.max", "10000")
+        .at_least(0)
+        .cluster_wide()
+        .doc("The maximum number of partitions in the deleted topics that can be restored. A deletion beyond it purges the oldest ones. Each KiB of a topic's settings and ACLs counts as a partition.")
+        .deviates(MILENA_SPECIFIC),
     long("milena.truncated.retention.ms", "604800000")
         .at_least(0)
         .doc("How long a log directory keeps the records that its replicas have truncated to match a new leader, in milliseconds. 0 deletes them at once.")

@@ -85,6 +85,10 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .at_least(1)
         .doc("For tests: overrides `segment.bytes`, and may be below its minimum. DescribeConfigs returns this key only if it is set.")
         .deviates("Must be at least 1; Kafka accepts any number."),
+    unset("milena.deleted.retention.ms", ConfigType::Long)
+        .at_least(0)
+        .doc("Overrides the broker key of this name: how long the topic can be restored after its deletion, in milliseconds. DescribeConfigs returns this key only if it is set.")
+        .deviates("Kafka does not have this key."),
     unset("milena.deletion.protection", ConfigType::Boolean)
         .doc("Whether DeleteTopics and DeleteRecords are refused for this topic. Retention and compaction continue. DescribeConfigs returns this key only if it is set.")
         .deviates("Kafka does not have this key."),

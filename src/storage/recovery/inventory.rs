@@ -76,7 +76,11 @@ impl Listing {
 }
 
 /// The metadata files of a partition directory.
-const SMALL_FILES: [&str; 2] = [PARTITION_METADATA, LEADER_EPOCH_CHECKPOINT];
+const SMALL_FILES: [&str; 3] = [
+    PARTITION_METADATA,
+    LEADER_EPOCH_CHECKPOINT,
+    OwnFile::Retained.name(),
+];
 const JOURNAL_ID_FILE: &str = OwnFile::JournalId.name();
 
 /// Completes interrupted operations and lists the directory. Returns `None` if it does not exist.

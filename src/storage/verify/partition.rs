@@ -102,6 +102,7 @@ fn list(
             LEADER_EPOCH_CHECKPOINT,
             SEGMENT_TIMES_FILE,
             OwnFile::JournalId.name(),
+            OwnFile::Retained.name(),
         ];
         let known = known.contains(&entry.name.as_str());
         match FileName::parse(&entry.name) {

@@ -15,7 +15,8 @@ use serde::{Deserialize, Serialize};
 pub use self::access::{AccessAnswer, AccessQuestion};
 pub use self::kind::Kind;
 pub use self::problem::{Problem, Severity};
-use super::{BrokerId, Timestamp};
+use super::deleted_topics::Undeletion;
+use super::{BrokerId, Timestamp, TopicId};
 
 /// A request for the status of a broker or of its cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,6 +42,11 @@ pub enum StatusRequest {
     ExplainAccess(AccessQuestion),
     /// Returns the [`WaitingRecords`] of a share group, on the partitions that the broker leads.
     WaitingRecords(String),
+    /// Returns the [`DeletedTopics`](super::deleted_topics::DeletedTopics) with this name, or all.
+    ListDeletedTopics(Option<String>),
+    UndeleteTopic(Undeletion),
+    /// Makes the deletion of a topic final.
+    PurgeTopic(TopicId),
 }
 
 /// The progress of the scrub that an operator has last requested from a broker.

@@ -116,7 +116,17 @@ async fn a_move_resumes_after_a_restart_and_deleting_the_topic_deletes_the_futur
     wait_for_description(&broker, &["/a:", "/b: kept-0=0"]).await;
     assert_eq!(read(&broker, "kept", 0).await, Ok(values(20)));
     broker.stop().await.expect("stop the broker");
-    assert_eq!(partitions(&machine, "/b"), ["kept-0"]);
+    // The current replica of the deleted topic is retained, and its future replica is not.
+    let (retained, live): (Vec<_>, Vec<_>) = partitions(&machine, "/b")
+        .into_iter()
+        .partition(|name| name.ends_with("-retained"));
+    assert_eq!((retained.len(), live), (1, vec!["kept-0".to_owned()]));
+    assert_eq!(
+        partitions(&machine, "/a")
+            .iter()
+            .find(|name| name.contains('-') && !name.starts_with("__")),
+        None
+    );
 }
 
 /// Stops all disk access after `calls` operations during a move, restarts the broker and checks

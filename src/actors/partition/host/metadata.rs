@@ -7,22 +7,23 @@
 //! Invariants: a partition always ends up with the newest metadata, even if that arrived while its
 //! log was being opened; `LogDirs` allows only one log per name at a time.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use actix::prelude::*;
 
 use super::PartitionHost;
+use super::removal::remove_all;
 use crate::control_plane::MetadataChanged;
 use crate::log_dir::LogDir;
+use crate::log_dir::copies::closing::DeletedReplica;
 use crate::partition::lookup::find;
 use crate::partition::messages::PartitionKey;
-use crate::partition::opener::{HostedPartition, NotOpened, Opened, PartitionOpener};
+use crate::partition::opener::{HostedPartition, NotOpened, Opened};
 use crate::partition::replica_gauges::ReplicaState;
 use crate::runtime::unfinished::Unfinished;
 use milena_metadata::{Delta, Image, PartitionImage, ResourceKind, TopicImage};
-use milena_wire::model::{DirectoryId, TopicPartition, Uuid};
+use milena_wire::model::TopicPartition;
 
 /// The delay before a log is opened again after a transient error. Each attempt repeats recovery.
 const OPEN_RETRY_DELAY: Duration = Duration::from_secs(30);
@@ -108,7 +109,9 @@ impl PartitionHost {
             if let Some(mut hosted) = self.partitions.remove(&key) {
                 self.replicas
                     .change(&mut hosted.counted, ReplicaState::default());
-                if let Some((topic, partition)) = find(image, &key) {
+                if let Some((topic, partition)) = find(image, &key)
+                    && !partition.replicas.contains(&self.opener.broker)
+                {
                     // Apply the new assignment first, so that delayed requests fail with a leader
                     // change.
                     hosted.update(rules.of(topic), partition);
@@ -127,6 +130,9 @@ impl PartitionHost {
     }
 
     fn forget_offline(&self, (topic, _): PartitionKey, name: TopicPartition) {
+        if let Some(replica) = DeletedReplica::of(&self.image, self.opener.broker, &name, topic) {
+            return self.opener.dirs.retain_offline(replica);
+        }
         let deleted = self.image.topic_by_id(&topic).is_none().then_some(topic);
         self.opener
             .dirs
@@ -329,7 +335,7 @@ impl PartitionHost {
         }
     }
 
-    /// Stops partitions and deletes their logs.
+    /// Stops partitions, and deletes their logs or keeps them as copies.
     fn delete(
         &mut self,
         retired: Vec<HostedPartition>,
@@ -340,7 +346,7 @@ impl PartitionHost {
             return;
         }
         self.deletions += 1;
-        let deleted = delete_all(retired, self.opener.clone()).into_actor(self);
+        let deleted = remove_all(retired, &self.image, self.opener.clone()).into_actor(self);
         ctx.spawn(deleted.map(|(), host, _| {
             drop(awaited);
             host.deletions -= 1;
@@ -353,30 +359,4 @@ fn keys_of(topic: &TopicImage) -> impl Iterator<Item = PartitionKey> + '_ {
     (0..)
         .zip(&topic.partitions)
         .map(|(index, _)| (topic.id, index))
-}
-
-/// Renames the directories of deleted partitions concurrently, then syncs their log directories.
-/// Each name is free as soon as its own directory is renamed.
-async fn delete_all(retired: Vec<HostedPartition>, opener: PartitionOpener) {
-    let deletions: Vec<_> = retired
-        .into_iter()
-        .map(|hosted| milena_net::spawn(hosted.delete(Uuid::from_random((opener.random)()))))
-        .collect();
-    let mut dirs: BTreeMap<DirectoryId, Arc<LogDir>> = BTreeMap::new();
-    for deletion in deletions {
-        if let Ok(dir) = deletion.await {
-            dirs.insert(dir.device.id(), dir);
-        }
-    }
-    for dir in dirs.into_values() {
-        let threads = dir.device.threads().clone();
-        let synced = threads
-            .run(move || dir.device.disk().sync_dir(dir.device.path()))
-            .await;
-        if let Ok(Err(error)) = synced {
-            // The directory may reappear after a power failure. It then belongs to no topic and is
-            // ignored.
-            log::warn!("deleted partitions may reappear after a power failure: {error}");
-        }
-    }
 }

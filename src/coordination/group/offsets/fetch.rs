@@ -37,7 +37,7 @@ impl CommittedOffsets {
 
     fn fetch_all(&self, require_stable: bool) -> Vec<FetchedOffset> {
         let mut answers = Vec::with_capacity(self.count);
-        for (topic, offsets) in &self.topics {
+        for (topic, offsets) in self.visible() {
             for (partition, value) in offsets.iter() {
                 answers.push(self.answer(topic, partition, Some(value), require_stable));
             }

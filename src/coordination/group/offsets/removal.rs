@@ -1,14 +1,14 @@
-//! Plans offset tombstones for OffsetDelete, expiration, topic deletion and group deletion.
+//! Plans offset tombstones for OffsetDelete, expiration and group deletion.
 //!
 //! The tombstones of a large group may exceed one batch. A plan stops when its [`BatchSpace`] is
 //! exhausted and sets `has_more`. The caller plans again after those tombstones are replayed.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::messages::GroupError;
-use milena_wire::model::{Timestamp, TopicId};
+use milena_wire::model::Timestamp;
+use milena_wire::model::deleted_topics::parse_alias;
 use milena_wire::protocol::consumer_offsets::{OffsetValue, Record};
 
 use super::{CommittedOffsets, Planned};
@@ -55,7 +55,7 @@ impl BatchSpace {
     }
 }
 
-fn key_bytes(group: &str, topic: &str) -> usize {
+pub(super) fn key_bytes(group: &str, topic: &str) -> usize {
     2 + 2 + group.len() + 2 + topic.len() + 4
 }
 
@@ -127,7 +127,7 @@ impl CommittedOffsets {
         self.get(topic, partition).is_some() || self.is_pending(topic, partition)
     }
 
-    /// Plans the removal of expired offsets, except those of subscribed topics.
+    /// Plans the removal of expired offsets, except those of subscribed and of retained topics.
     pub fn plan_expiry(
         &self,
         group: &Arc<str>,
@@ -138,54 +138,14 @@ impl CommittedOffsets {
         space: &mut BatchSpace,
     ) -> Removal {
         let mut removal = self.plan_removal(group, space, &mut |topic| {
-            let subscribed = is_subscribed(topic);
+            let is_kept = is_subscribed(topic) || parse_alias(topic).is_some();
             move |partition: i32, value: &OffsetValue| {
-                !subscribed
+                !is_kept
                     && !self.is_pending(topic, partition)
                     && expiry.is_expired(value, retention, now)
             }
         });
         removal.keeps_some |= !self.pending.is_empty();
-        removal
-    }
-
-    /// Returns the topics with offsets from before a deletion. `id_now` returns the current id of a
-    /// topic. A topic that exists is skipped if any offset lacks an id, because that one may be
-    /// valid.
-    pub fn deleted_topics(&self, id_now: &dyn Fn(&str) -> Option<TopicId>) -> Vec<Arc<str>> {
-        let mut ids = BTreeMap::<&Arc<str>, BTreeSet<TopicId>>::new();
-        for (topic, offsets) in &self.topics {
-            let for_topic = offsets.iter().map(|(_, value)| value.topic_id);
-            ids.entry(topic).or_default().extend(for_topic);
-        }
-        for (topic, _, value) in self.pending.iter() {
-            ids.entry(topic).or_default().insert(value.topic_id);
-        }
-        ids.retain(|topic, ids| {
-            id_now(topic)
-                .is_none_or(|now| !ids.contains(&TopicId::ZERO) && ids.iter().any(|id| *id != now))
-        });
-        ids.into_keys().cloned().collect()
-    }
-
-    /// Plans the removal of the offsets of deleted topics. `id_now` returns a topic's current id,
-    /// so that offsets committed to a recreated topic are kept.
-    pub fn plan_topics_gone(
-        &self,
-        group: &Arc<str>,
-        deleted: &dyn Fn(&str) -> bool,
-        id_now: &dyn Fn(&str) -> Option<TopicId>,
-        space: &mut BatchSpace,
-    ) -> Removal {
-        let mut for_topic = |topic: &str| {
-            let gone = deleted(topic);
-            let id = if gone { id_now(topic) } else { None };
-            move |_: i32, value: &OffsetValue| {
-                gone && (value.topic_id.is_zero() || Some(value.topic_id) != id)
-            }
-        };
-        let mut removal = self.plan_removal(group, space, &mut for_topic);
-        self.add_pending(group, space, &mut removal, &mut for_topic);
         removal
     }
 
@@ -198,7 +158,7 @@ impl CommittedOffsets {
     }
 
     /// Adds tombstones for partitions that have only pending offsets.
-    fn add_pending<'a, Predicate>(
+    pub(super) fn add_pending<'a, Predicate>(
         &'a self,
         group: &Arc<str>,
         space: &mut BatchSpace,
@@ -248,7 +208,7 @@ impl CommittedOffsets {
     }
 }
 
-fn tombstone(group: &Arc<str>, topic: &Arc<str>, partition: i32) -> Record {
+pub(super) fn tombstone(group: &Arc<str>, topic: &Arc<str>, partition: i32) -> Record {
     Record::Offset {
         group: Arc::clone(group),
         topic: Arc::clone(topic),

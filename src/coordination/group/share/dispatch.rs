@@ -90,7 +90,7 @@ impl Group {
     }
 
     /// Returns the partitions that have delivery state, if this is a share group.
-    pub fn share_partitions(&self) -> Option<&StateTopics> {
+    pub fn share_partitions(&self) -> Option<StateTopics> {
         self.kinds.get().map(ShareGroup::initialized)
     }
 

@@ -7,15 +7,29 @@ use std::sync::Arc;
 
 use super::messages::StartOffset;
 use crate::topics::Topics;
+use milena_wire::model::deleted_topics::parse_alias;
 use milena_wire::model::{Offset, TopicId};
 use milena_wire::protocol::consumer_offsets::share::{StatePartitionsValue, StateTopics};
 
-/// Removes deleted topics. The share coordinator deletes their state itself.
+/// Removes the topics that are finally deleted, whose state the share coordinator deletes itself. A
+/// retained topic stays under its alias, to which no member subscribes.
 pub(super) fn forget_deleted_topics(value: &mut StatePartitionsValue, topics: &dyn Topics) {
-    let exists = |id: &TopicId| topics.by_id(id).is_some();
-    value.initializing.retain(|id, _| exists(id));
-    value.initialized.retain(|id, _| exists(id));
-    value.deleting.retain(|id, _| exists(id));
+    for known in [&mut value.initializing, &mut value.initialized] {
+        known.retain(|id, topic| {
+            topics
+                .state_name(id)
+                .map(|name| topic.name = name)
+                .is_some()
+        });
+    }
+    value.deleting.retain(|id, _| topics.by_id(id).is_some());
+}
+
+/// Returns the topics that have delivery state, without the retained ones.
+pub(super) fn live_topics(value: &StatePartitionsValue) -> StateTopics {
+    let mut live = value.initialized.clone();
+    live.retain(|_, topic| parse_alias(&topic.name).is_none());
+    live
 }
 
 /// Returns the partitions of the subscribed topics that are not initialized.
@@ -50,7 +64,7 @@ pub(super) fn used_partitions(
     subscribed: &BTreeSet<Arc<str>>,
     topics: &dyn Topics,
 ) -> StateTopics {
-    let mut used = value.initialized.clone();
+    let mut used = live_topics(value);
     for topic in subscribed.iter().filter_map(|name| topics.by_name(name)) {
         let entry = used.entry(topic.id).or_default();
         entry.name = topic.name;

@@ -11,7 +11,7 @@ use std::time::Duration;
 use super::admin::AdminRequest;
 use super::messages::{ShareStateOutcome, ShareStateWork, StartOffset};
 use super::partitions::{
-    forget_deleted_topics, mark_initialized, mark_initializing, missing_partitions,
+    forget_deleted_topics, live_topics, mark_initialized, mark_initializing, missing_partitions,
 };
 use super::plan::Plan;
 use super::{Deadline, ShareGroup, ShareStep};
@@ -112,7 +112,7 @@ impl ShareGroup {
         let initialized = &plan.state.partitions.initialized;
         let is_due = self.work.verify_at.is_none_or(|at| at <= now.moment);
         if is_due && !initialized.is_empty() && self.may_start_background_work(now) {
-            let partitions = initialized
+            let partitions = live_topics(&plan.state.partitions)
                 .iter()
                 .flat_map(|(id, topic)| topic.partitions.iter().map(|index| (*id, *index)))
                 .collect();

@@ -14,6 +14,7 @@ use crate::messages::{
 use crate::topics::{TopicMetadata, Topics};
 use crate::work::{Outcome, Work};
 use crate::{GroupStep, Now, Ticket};
+use milena_wire::model::deleted_topics::alias;
 use milena_wire::model::{LeaderEpoch, Moment, Offset, ProducerId, Timestamp, TopicId, Uuid};
 use milena_wire::protocol::consumer_offsets::{Decoder, GroupRecord};
 
@@ -21,6 +22,8 @@ use milena_wire::protocol::consumer_offsets::{Decoder, GroupRecord};
 #[derive(Debug, Default)]
 pub(crate) struct Cluster {
     topics: RefCell<BTreeMap<Arc<str>, (TopicId, i32)>>,
+    /// The deleted topics that can be restored, with their names.
+    pub(crate) retained: RefCell<Vec<(TopicId, String)>>,
     version: RefCell<i64>,
 }
 
@@ -30,6 +33,13 @@ impl Cluster {
         let facts = (Uuid([id; 16]), partitions);
         self.topics.borrow_mut().insert(Arc::from(name), facts);
         *self.version.borrow_mut() += 1;
+    }
+
+    /// Deletes a topic so that `put` can restore it.
+    pub(crate) fn retain(&self, name: &str) {
+        let id = self.by_name(name).unwrap().id;
+        self.retained.borrow_mut().push((id, name.to_owned()));
+        self.remove(name);
     }
 
     pub(crate) fn remove(&self, name: &str) {
@@ -55,6 +65,22 @@ impl Topics for Cluster {
         let name = topics.iter().find(|(_, (its, _))| its == id)?.0.clone();
         drop(topics);
         self.by_name(&name)
+    }
+
+    fn state_name(&self, id: &TopicId) -> Option<Arc<str>> {
+        let is_retained = self.retained.borrow().iter().any(|topic| topic.0 == *id);
+        let live = self.by_id(id).map(|topic| topic.name);
+        live.or_else(|| is_retained.then(|| alias(*id).into()))
+    }
+
+    fn last_deleted_as(&self, name: &str) -> Option<TopicId> {
+        Some(
+            self.retained
+                .borrow()
+                .iter()
+                .rfind(|topic| topic.1 == name)?
+                .0,
+        )
     }
 
     fn for_each_name(&self, visit: &mut dyn FnMut(&Arc<str>)) {

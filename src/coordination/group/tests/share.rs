@@ -311,6 +311,28 @@ fn added_partitions_start_at_zero_and_deleted_topics_are_forgotten() {
 }
 
 #[test]
+fn a_retained_topic_keeps_its_state_but_is_not_assigned() {
+    let mut group = group();
+    beat(&mut group, "a", 0, Some(&["jobs", "mail", "post"]));
+    succeed(&mut group);
+    let before = partitions(&mut group);
+    group.cluster.retain("mail");
+    group.topics_changed(&["mail"]);
+    assert!(!partitions(&mut group).contains_key(&MAIL));
+    assert!(!assignments(&mut group)["a"].contains_key(&MAIL));
+    group.reload();
+    group
+        .cluster
+        .put("post", MAIL.0[0], before[&MAIL].len() as i32);
+    group.topics_changed(&[]);
+    assert_eq!(assignments(&mut group)["a"], before);
+    let initializes =
+        |work: &Work| matches!(work, Work::ShareState(ShareStateWork::Initialize { .. }));
+    assert!(!group.work.iter().any(initializes));
+    group.assert_state_matches_log();
+}
+
+#[test]
 fn a_partition_that_is_added_while_the_group_is_empty_starts_at_zero() {
     let mut group = group();
     group.send(alter(0, 7));

@@ -28,7 +28,7 @@ fn matching(topic: &str) -> AclFilter {
 }
 
 /// Returns a cluster at this feature level, as if an earlier release had created it.
-fn at_level(level: i16, brokers: i32) -> Cluster {
+pub(super) fn at_level(level: i16, brokers: i32) -> Cluster {
     let mut cluster = Cluster::of(brokers);
     cluster.commit(&[MetadataRecord::FeatureLevel {
         name: RECORDS_VERSION.to_owned(),

@@ -277,6 +277,31 @@ fn records_of_level_7() -> Vec<MetadataRecord> {
                 committed_epoch: Some(5),
             }],
         },
+        MetadataRecord::RetainTopic {
+            id: TOPIC,
+            retention: Box::new(Retention {
+                is_renamed: true,
+                deleted_at: Timestamp(1),
+                expires_at: Timestamp(2),
+                read_acls: vec![acl(AclPattern::Literal("t".to_owned()))],
+            }),
+        },
+        MetadataRecord::RestoredTopic {
+            id: TOPIC,
+            restoration: Restoration {
+                former_name: "t".to_owned(),
+                deleted_at: Timestamp(1),
+                is_renamed: true,
+            },
+        },
+        MetadataRecord::RestoredPartition {
+            topic_id: TOPIC,
+            partition: 7,
+            restored: RestoredPartition {
+                copy_epoch: LeaderEpoch(2),
+                in_sync: Some(vec![BrokerId(3)]),
+            },
+        },
     ]
 }
 
@@ -364,6 +389,12 @@ const LATER: &[(u16, &str)] = &[
     (32, "010101010101010101010101010101010e0101"),
     (33, "010101010101010101010101010101010e04"),
     (34, "0103080c010a"),
+    (
+        35,
+        "0101010101010101010101010101010102040102000174017001680d0001",
+    ),
+    (36, "0101010101010101010101010101010101740201"),
+    (37, "010101010101010101010101010101010e04010106"),
 ];
 
 /// The stored bytes of `records` in format 1, in hexadecimal.

@@ -299,7 +299,9 @@ fn unknown_objects(image: &Image, partitions: &[(TopicId, i32)]) -> Findings {
             Some(topic) if topic.partition(*index).is_none() => {
                 format!("topics/{id}/{index}/ ({}-{index})", topic.name)
             }
-            None if !image.remote_deletions.contains(id) => format!("topics/{id}/"),
+            None if !image.keeps_topic(id) && !image.remote_deletions.contains(id) => {
+                format!("topics/{id}/")
+            }
             _ => continue,
         };
         findings.insert((Finding::UnknownObjects, prefix));

@@ -11,6 +11,8 @@ use super::Reporter;
 use crate::monitoring::BrokerView;
 use milena_actors::log_dir::stray_removal::RemoveStrayError;
 use milena_api::node_report::Refused;
+use milena_storage::StorageError;
+use milena_wire::model::deleted_topics::DeletedTopics;
 use milena_wire::model::health::{StatusRequest, StrayDirectory};
 use milena_wire::model::{ErrorCode, Uuid, shown, shown_path};
 
@@ -28,6 +30,9 @@ pub(super) async fn execute(node: Reporter, request: StatusRequest) -> Result<Ve
         StatusRequest::Health => encode(&node.cluster_health().await.ok_or_else(busy)?),
         StatusRequest::Versions => encode(&node.versions(&view).await.ok_or_else(busy)?),
         StatusRequest::ListStrays => encode(&list_strays(&view).await?),
+        StatusRequest::ListDeletedTopics(name) => {
+            encode(&list_deleted(&view, name.as_deref()).await?)
+        }
         StatusRequest::RemoveStray(path) => encode(&remove_stray(&view, path.into()).await?),
         StatusRequest::StartScrub(topics) => {
             let image = view.image.load();
@@ -46,6 +51,8 @@ pub(super) async fn execute(node: Reporter, request: StatusRequest) -> Result<Ve
         }
         StatusRequest::PlanElections(_)
         | StatusRequest::ExplainAccess(_)
+        | StatusRequest::UndeleteTopic(_)
+        | StatusRequest::PurgeTopic(_)
         | StatusRequest::WaitingRecords(_) => Err(refused(
             ErrorCode::InvalidRequest,
             "the request is not about this broker's status",
@@ -55,8 +62,21 @@ pub(super) async fn execute(node: Reporter, request: StatusRequest) -> Result<Ve
 
 async fn list_strays(view: &BrokerView) -> Result<Vec<StrayDirectory>, Refused> {
     let image = view.image.load_full();
-    let strays = timeout(DISK_TIMEOUT, view.log_dirs.list_strays(&image)).await;
-    strays
+    read_disks(view.log_dirs.list_strays(&image)).await
+}
+
+async fn list_deleted(view: &BrokerView, name: Option<&str>) -> Result<DeletedTopics, Refused> {
+    let image = view.image.load_full();
+    read_disks(
+        view.log_dirs
+            .list_deleted(&image, (&view.tables, view.broker), name),
+    )
+    .await
+}
+
+async fn read_disks<T>(read: impl Future<Output = Result<T, StorageError>>) -> Result<T, Refused> {
+    timeout(DISK_TIMEOUT, read)
+        .await
         .map_err(|_| refused(ErrorCode::RequestTimedOut, "a disk does not respond"))?
         .map_err(|error| refused(ErrorCode::KafkaStorageError, error))
 }

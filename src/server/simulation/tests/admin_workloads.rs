@@ -281,9 +281,18 @@ pub(super) async fn describe_voters(client: &Client) -> Vec<usize> {
 
 /// Holds an unclean election for every partition without a leader.
 pub(super) async fn elect_unclean(client: &Client) {
+    elect_unclean_in(client, None).await;
+}
+
+pub(super) async fn elect_unclean_in(
+    client: &Client,
+    partitions: Option<
+        Vec<milena_wire::protocol::messages::elect_leaders_request::TopicPartitions>,
+    >,
+) {
     let request = message!(ElectLeadersRequest {
         election_type: 1i8,
-        topic_partitions: None,
+        topic_partitions: partitions,
         timeout_ms: 10_000,
     });
     assert_eq!(client.send(request).await.map(|it| it.error_code), Ok(0));

@@ -7,7 +7,10 @@ use bytes::Bytes;
 use super::routing::{Router, Target};
 use crate::simulation::Simulation;
 use milena_net::connector::CallError;
+use milena_quorum::node_request::Refused;
 use milena_wire::message;
+use milena_wire::model::deleted_topics::Undeletion;
+use milena_wire::model::health::StatusRequest;
 use milena_wire::model::{ProducerEpoch, ProducerId, Timestamp, Uuid};
 use milena_wire::protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
 use milena_wire::protocol::messages::fetch_request::{FetchPartition, FetchTopic};
@@ -125,6 +128,30 @@ impl Client {
     /// Treats metadata that still lists this topic as stale.
     pub(super) fn note_deleted(&self, topic: Topic) {
         self.0.note_deleted(topic.id);
+    }
+
+    /// Restores a deleted topic under the name of `topic`. An error is a refusal, or `None` if the
+    /// outcome is unknown.
+    pub(super) async fn undelete(&self, topic: Topic) -> Result<(), Option<Refused>> {
+        self.0.note_restored(topic.id);
+        let undeletion = Undeletion {
+            validate_only: false,
+            id: topic.id,
+            name: topic.name.to_owned(),
+            configs: Vec::new(),
+        };
+        self.0
+            .send_status(&StatusRequest::UndeleteTopic(undeletion))
+            .await
+            .map(drop)
+    }
+
+    /// Purges a deleted topic, with the errors of [`Self::undelete`].
+    pub(super) async fn purge(&self, topic: Topic) -> Result<(), Option<Refused>> {
+        self.0
+            .send_status(&StatusRequest::PurgeTopic(topic.id))
+            .await
+            .map(drop)
     }
 
     /// Requests a producer id for an idempotent producer.

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::admin_workloads::{describe_voters, elect_unclean};
+use super::admin_workloads::{describe_voters, elect_unclean_in};
 use super::client::Client;
 use super::machines::Machines;
 use super::plan::{Workload, host, is_broker};
@@ -19,7 +19,9 @@ use super::rebalancing::check_maintenance;
 use super::seeds::assert_no_panic;
 use crate::broker::BrokerHandle;
 use milena_metadata::{Image, PartitionImage};
+use milena_wire::message;
 use milena_wire::model::{BrokerId, LeaderEpoch, Offset, TopicId};
+use milena_wire::protocol::messages::elect_leaders_request::TopicPartitions;
 use milena_wire::record::{BatchHeader, Scratch, batches, records};
 
 /// How long a partition may stay without a leader once all nodes are up and reach each other.
@@ -129,12 +131,27 @@ impl Machines {
     /// of a partition and the other replica was killed so early in its startup that it is no longer
     /// an eligible leader. The durability checks still apply.
     async fn elect_last_known_replicas(&self) {
-        let is_offline = |partition: &PartitionImage| partition.leader == BrokerId::NONE;
+        // An operator would not accept the loss in a restored partition.
+        let is_offline = |partition: &PartitionImage| {
+            partition.leader == BrokerId::NONE && partition.restoring_replicas().is_none()
+        };
         if find_partition(&self.first().image(), is_offline).is_some() {
             self.simulation
                 .pass(self.plan.slowness.extend(LED_WITHIN))
                 .await;
-            elect_unclean(&Client::new(&self.simulation, "operator", 1)).await;
+            let image = self.first().image();
+            let topics = image.topic_ids.values().map(|id| {
+                let topic = &image.topics[id];
+                let offline = (0..)
+                    .zip(&topic.partitions)
+                    .filter(|(_, partition)| is_offline(partition));
+                message!(TopicPartitions {
+                    topic: (&*topic.name).into(),
+                    partitions: offline.map(|(index, _)| index).collect()
+                })
+            });
+            let operator = Client::new(&self.simulation, "operator", 1);
+            elect_unclean_in(&operator, Some(topics.collect())).await;
         }
     }
 
@@ -160,12 +177,17 @@ impl Machines {
     ) {
         let bound = self.plan.slowness.extend(bound);
         let begun = self.simulation.now().0;
+        let is_wrong = |partition: &PartitionImage| {
+            let may_stay_offline =
+                partition.restoring_replicas().is_some() && self.plan.may_lose_copies();
+            !condition(partition) && !may_stay_offline
+        };
         loop {
             self.check_invariants();
             let wrong = self
                 .brokers()
                 .map(|(id, broker)| (id, broker.image()))
-                .find_map(|(id, image)| Some((id, find_partition(&image, |it| !condition(it))?)));
+                .find_map(|(id, image)| Some((id, find_partition(&image, is_wrong)?)));
             let Some((id, partition)) = wrong else {
                 return;
             };

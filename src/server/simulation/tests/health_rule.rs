@@ -6,13 +6,12 @@ use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use tokio::time::Instant;
 
 use super::plan::host;
+use super::routing::send_status;
 use crate::simulation::Simulation;
-use milena_net::connector::{Connector, ConnectorOptions, EncodedRequest, NODE_STATUS};
-use milena_quorum::node_request::read_node_response;
+use milena_net::connector::{Connector, ConnectorOptions};
 use milena_wire::model::health::{ClusterHealth, Kind, ScrubStatus, StatusRequest};
 
 /// How long a client may make no progress while every health check passes.
@@ -85,16 +84,8 @@ impl HealthCheck {
     }
 
     async fn send<T: serde::de::DeserializeOwned>(&self, request: StatusRequest) -> Option<T> {
-        let body = Bytes::from(serde_json::to_vec(&request).unwrap());
-        let (api_key, version) = NODE_STATUS;
-        let request = EncodedRequest {
-            api_key,
-            versions: (version, version),
-            bytes: body.len(),
-            body: Box::new(move |_| Ok(vec![body])),
-        };
-        let response = self.0.send_encoded(request, CHECK_TIMEOUT).await.ok()?;
-        Some(serde_json::from_slice(&read_node_response(response.body).ok()?).unwrap())
+        let response = send_status(&self.0, &request, CHECK_TIMEOUT).await.ok()?;
+        Some(serde_json::from_slice(&response).unwrap())
     }
 
     async fn passes(&self) -> bool {

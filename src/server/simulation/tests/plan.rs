@@ -357,6 +357,23 @@ impl Plan {
         self.faults.contains(&Fault::ReplaceDisk)
     }
 
+    /// Whether every copy of a deleted partition may be lost, so that it stays offline when its topic
+    /// is restored.
+    pub(super) fn may_lose_copies(&self) -> bool {
+        use Fault::{FailedDirectory, FillingDisks, FullDisk, PowerLoss, ReplaceDisk};
+        use Workload::{DataLoss, FlippedBits, LostDirectory, Resizing};
+        let faults = [
+            FailedDirectory,
+            FillingDisks,
+            FullDisk,
+            PowerLoss,
+            ReplaceDisk,
+        ];
+        let workloads = [DataLoss, FlippedBits, LostDirectory, Resizing];
+        faults.iter().any(|fault| self.faults.contains(fault))
+            || workloads.iter().any(|workload| self.has(*workload))
+    }
+
     /// How many brokers there are at the start.
     pub(super) fn brokers(&self) -> usize {
         if self.layout == Layout::Single { 1 } else { 3 }

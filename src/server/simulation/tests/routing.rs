@@ -8,17 +8,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use milena_wire::protocol::messages::RequestResponsePair;
 
 use crate::simulation::Simulation;
-use milena_net::connector::{CallError, Connector, ConnectorOptions};
+use milena_net::connector::{CallError, Connector, ConnectorOptions, EncodedRequest, NODE_STATUS};
+use milena_quorum::node_request::{Refused, read_node_response};
 use milena_wire::message;
-use milena_wire::model::TopicId;
+use milena_wire::model::health::StatusRequest;
+use milena_wire::model::{ErrorCode, TopicId};
 use milena_wire::protocol::messages::metadata_request::MetadataRequestTopic;
 use milena_wire::protocol::messages::{FindCoordinatorRequest, MetadataRequest, model_uuid};
 
 /// The timeout of Metadata and FindCoordinator requests.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The partition or group whose leader or coordinator receives a request.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -106,6 +110,26 @@ impl Router {
         self.deleted.borrow_mut().insert(topic);
     }
 
+    /// Accepts this topic's leaders again, and forgets those of other topics with its name.
+    pub(super) fn note_restored(&self, topic: TopicId) {
+        self.deleted.borrow_mut().remove(&topic);
+        self.leaders.borrow_mut().clear();
+    }
+
+    /// Sends one of Milena's status requests to any broker. An error is a refusal, or `None` if the
+    /// outcome is unknown.
+    pub(super) async fn send_status(
+        &self,
+        request: &StatusRequest,
+    ) -> Result<Bytes, Option<Refused>> {
+        let connection = &self.connections[self.current.get()];
+        let result = send_status(connection, request, STATUS_TIMEOUT).await;
+        if result.is_err() {
+            self.rotate();
+        }
+        result
+    }
+
     fn rotate(&self) {
         self.current
             .set((self.current.get() + 1) % self.connections.len().min(3));
@@ -185,4 +209,27 @@ impl Router {
             .first()
             .map_or(-1, |found| found.node_id))
     }
+}
+
+/// See [`Router::send_status`].
+pub(super) async fn send_status(
+    connection: &Connector,
+    request: &StatusRequest,
+    timeout: Duration,
+) -> Result<Bytes, Option<Refused>> {
+    let body = Bytes::from(serde_json::to_vec(request).unwrap());
+    let (api_key, version) = NODE_STATUS;
+    let request = EncodedRequest {
+        api_key,
+        versions: (version, version),
+        bytes: body.len(),
+        body: Box::new(move |_| Ok(vec![body])),
+    };
+    let response = connection
+        .send_encoded(request, timeout)
+        .await
+        .map_err(|_| None)?;
+    read_node_response(response.body).map_err(|refused| {
+        Some(refused).filter(|refused| refused.code != ErrorCode::RequestTimedOut)
+    })
 }

@@ -536,7 +536,8 @@ fn start_workloads(trial: &Rc<Trial>) -> Vec<JoinHandle<()>> {
     }
     for number in instances(Workload::TopicChurn, 2) {
         tasks.push(spawn(trial, async move |trial| {
-            churn_topic(trial, ["churn-a", "churn-b"][number]).await;
+            let names = [("churn-a", "restored-a"), ("churn-b", "restored-b")];
+            churn_topic(trial, names[number]).await;
         }));
     }
     tasks.extend(trial.plan.is_tiered().then(|| spawn(trial, reread)));
