@@ -14,7 +14,11 @@ const GROUP_ACTIONS: &str = "list describe delete reset-offsets delete-offsets";
 /// The commands, their actions, and the options whose values may be given alone, in order. Further
 /// values belong to the last one.
 const FORMS: &[(&str, &str, &str)] = &[
-    ("topics", "list create describe alter delete", "topic"),
+    (
+        "topics",
+        "list create describe alter delete undelete purge",
+        "topic",
+    ),
     ("groups", GROUP_ACTIONS, "group"),
     ("share-groups", GROUP_ACTIONS, "group"),
     ("streams-groups", GROUP_ACTIONS, "group"),

@@ -1,5 +1,7 @@
 //! `milena topics`, the equivalent of `kafka-topics.sh`.
 
+mod deleted;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 
@@ -17,7 +19,7 @@ use milena_client::{
 use milena_toolkit::units::in_base_unit;
 use milena_wire::CollectTree as _;
 use milena_wire::model::{
-    BrokerId, ErrorCode, TopicPartition, has_collision_characters, validate_topic_name,
+    BrokerId, ErrorCode, TopicId, TopicPartition, has_collision_characters, validate_topic_name,
 };
 
 /// The arguments of `milena topics`. Without an action it describes the named topic, or lists all
@@ -39,10 +41,22 @@ pub(super) struct TopicsArguments {
     /// Delete topics and all their records
     #[arg(long, group = "action")]
     delete: bool,
+    /// Restore deleted topics with their records, settings and group offsets
+    #[arg(long, group = "action")]
+    undelete: bool,
+    /// Make the deletion of topics final, and erase their records now
+    #[arg(long, group = "action")]
+    purge: bool,
+    /// With --list, show the deleted topics that can be restored
+    #[arg(long)]
+    deleted: bool,
+    /// With --undelete, restore the topic under this name
+    #[arg(long = "as", value_name = "NAME")]
+    new_name: Option<String>,
     /// Topic name or, except with --create, a regular expression (repeatable)
     #[arg(short, long, value_name = "NAME")]
     topic: Vec<String>,
-    /// Topic ID to describe, instead of --topic
+    /// Topic ID to describe, restore or purge, instead of --topic
     #[arg(long, value_name = "ID")]
     topic_id: Option<String>,
     /// Number of partitions to create, or the new total with --alter [default: the cluster's
@@ -65,10 +79,11 @@ pub(super) struct TopicsArguments {
     /// Succeed if no matching topic exists
     #[arg(long)]
     if_exists: bool,
-    /// With --delete, only list the topics that would be deleted
+    /// With --delete, --undelete or --purge, only list the topics, and change nothing
     #[arg(long)]
     dry_run: bool,
-    /// With --delete, do not ask on a terminal before deleting the topics that match a pattern
+    /// Do not ask before deleting the matches of a pattern or purging; with --undelete, accept the
+    /// loss of records
     #[arg(long, short = 'y', alias = "yes")]
     force: bool,
     /// Exclude internal topics
@@ -114,6 +129,15 @@ pub(super) fn run(arguments: &TopicsArguments) -> ExitCode {
         }
         if arguments.delete {
             return delete(session, arguments).await;
+        }
+        if arguments.undelete {
+            return deleted::undelete(session, arguments).await;
+        }
+        if arguments.purge {
+            return deleted::purge(session, arguments).await;
+        }
+        if arguments.deleted {
+            return deleted::list(session, arguments).await;
         }
         let is_named = !arguments.topic.is_empty() || arguments.topic_id.is_some();
         if arguments.describe || is_named && !arguments.list {
@@ -347,12 +371,18 @@ async fn delete(session: &Session, arguments: &TopicsArguments) -> Done {
             return Err("nothing was deleted".into());
         }
     }
-    for (name, deleted) in session.admin.delete_topics(names).await? {
-        match deleted {
-            Ok(()) if is_talkative => session.note(&format!("Deleted topic {name}.")),
-            Ok(()) => {}
+    let live = session.admin.list_topics().await?.into_iter();
+    let mut ids: BTreeMap<String, TopicId> =
+        live.map(|topic| (topic.name, topic.id)).collect_tree();
+    let mut deleted = Vec::new();
+    for (name, result) in session.admin.delete_topics(names).await? {
+        match result {
+            Ok(()) => deleted.extend(ids.remove_entry(&name)),
             Err(error) => session.failed(name, &error),
         }
+    }
+    if !is_running_as_script() {
+        deleted::report_deletion(session, &deleted, is_talkative).await;
     }
     Ok(())
 }

@@ -97,6 +97,11 @@ const NAVIGATION: [(&str, &[Section]); 3] = [
 const CONFIRMATIONS: &[(&str, &str)] = &[
     ("topic-created", "Topic created."),
     ("topic-deleted", "Topic deleted."),
+    (
+        "topic-restored",
+        "Topic restored. Its partitions get their leaders within seconds.",
+    ),
+    ("topic-purged", "Topic purged."),
     ("records-deleted", "Records deleted."),
     ("produced", "Record produced."),
     ("registered", "Schema registered."),

@@ -4,6 +4,7 @@ pub(crate) mod acls;
 pub(crate) mod balance;
 pub(crate) mod brokers;
 pub(crate) mod configs;
+pub(crate) mod deleted_topics;
 mod group_parts;
 pub(crate) mod groups;
 pub(crate) mod health;

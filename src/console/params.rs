@@ -88,6 +88,14 @@ impl Params {
             .collect()
     }
 
+    /// Like [`Self::assignments`], with each value in its key's base unit.
+    pub(crate) fn topic_configs(&self, name: &str) -> Result<Vec<(String, String)>> {
+        let parse = |(key, value): (&str, &str)| {
+            Ok((key.to_owned(), milena_toolkit::units::parse(key, value)?))
+        };
+        self.assignments(name)?.into_iter().map(parse).collect()
+    }
+
     /// Returns a link to `path` with this request's query and `changes`. An empty value removes a
     /// parameter.
     pub(crate) fn link_with(&self, path: &str, changes: &[(&str, &str)]) -> String {

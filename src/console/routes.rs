@@ -17,9 +17,10 @@ use crate::error::{PageError, Result};
 use crate::host::Caller;
 use crate::layout::{self, Page};
 use crate::pages::{
-    acls, balance, brokers, configs, groups, health, login, manual, mirrors, offset_reset,
-    overview, produce, quotas, reassignments, record, record_exports, record_skip, record_streams,
-    records, redrive, single_sign_on, topic_changes, topics, transactions, users, why,
+    acls, balance, brokers, configs, deleted_topics, groups, health, login, manual, mirrors,
+    offset_reset, overview, produce, quotas, reassignments, record, record_exports, record_skip,
+    record_streams, records, redrive, single_sign_on, topic_changes, topics, transactions, users,
+    why,
 };
 #[cfg(feature = "registry")]
 use crate::pages::{schema_registration, schemas};
@@ -184,6 +185,9 @@ async fn page(cx: &Context) -> Result<Page> {
         "/broker" => configs::of_broker(cx).await,
         "/topics" => Ok(topics::list(cx)),
         "/topics/create" => Ok(topic_changes::create_form(cx)),
+        "/topics/deleted" => deleted_topics::list(cx).await,
+        "/topics/deleted/restore" => deleted_topics::restore_form(cx).await,
+        "/topics/deleted/purge" => deleted_topics::purge_form(cx).await,
         "/topic" => topics::partitions(cx).await,
         "/topic/groups" => topics::consumers(cx).await,
         "/topic/configs" => configs::of_topic(cx).await,
@@ -231,6 +235,12 @@ async fn page(cx: &Context) -> Result<Page> {
         "/balance/end-maintenance" => balance::maintenance_form(cx, false),
         "/balance/throttle" => Ok(balance::throttle_form(cx)),
         "/balance/cancel" => Ok(balance::cancel_form()),
+        _ => security_page(cx).await,
+    }
+}
+
+async fn security_page(cx: &Context) -> Result<Page> {
+    match cx.path.as_str() {
         "/acls" => acls::list(cx).await,
         "/acls/create" => Ok(acls::create_form(cx)),
         "/acls/delete" => acls::delete_form(cx),
@@ -249,6 +259,8 @@ async fn change(cx: &Context) -> Result<String> {
     match cx.path.as_str() {
         "/health/strays/delete" => health::delete_stray(cx).await,
         "/topics/create" => topic_changes::create(cx).await,
+        "/topics/deleted/restore" => deleted_topics::restore(cx).await,
+        "/topics/deleted/purge" => deleted_topics::purge(cx).await,
         "/topic/configs/edit" => configs::edit(cx).await,
         "/topic/add-partitions" => topic_changes::add_partitions(cx).await,
         "/topic/delete-records" => topic_changes::delete_records(cx).await,

@@ -42,7 +42,7 @@ CORE = ["librdkafka", "java", "durability", "failover", "transactions"]
 FOR_CLUSTERS = ["health", "dashboard", "lag-cluster", "failover", "rolling", "membership", "controllers", "share-cluster", "share-queue", "random-requests-cluster"]
 FOR_ONE_BROKER = ["lag", "problems", "unattended", "operations", "ephemeral", "dual-stack", "recovery", "runbooks", "ask", "waits", "importing", "mirrors", "sasl", "tls", "logins", "commands", "console", "tiering",
                   "tier-stores", "cloud-identities", "tier-recovery", "hold", "healing", "slowness", "access", "console-access", "registry", "guides", "random-requests",
-                  "rollback"]
+                  "rollback", "undelete"]
 # Checks that assume a single broker, by suite. They are skipped on a cluster.
 CHECKS_FOR_ONE_BROKER = {
     "kcat": ["metadata of the cluster lists this broker as controller"],
@@ -331,8 +331,8 @@ def transactions():
     return command, {**environment, "SUITE_CLASSES": java_classes("suites/java")}
 
 
-def copiers():
-    command, environment = with_jars("copiers")()
+def copiers(name: str = "copiers") -> tuple[list[str], dict[str, str]]:
+    command, environment = with_jars(name)()
     copier, _ = go("franz-go")()
     return command, {**environment, "SUITE_CLASSES": java_classes("suites/java"), "GO_SUITE": copier[0]}
 
@@ -508,6 +508,7 @@ SUITES = {
     "power": power,
     "slowness": slowness,
     "hold": script("hold"),
+    "undelete": lambda: copiers("undelete"),
     "access": script("access"),
     "importing": with_jars("importing"),
     "ask": ask,

@@ -153,10 +153,15 @@ fn topics_are_created_described_altered_and_deleted() {
     let expected =
         "\tTopic: letters\tPartition: 0\tLeader: 1\tReplicas: 1\tIsr: 1\tElr: \tLastKnownElr: ";
     assert_eq!(lines.next(), Some(expected));
+    let (status, output, note) = cluster.run("topics --delete --topic letters");
+    assert_eq!((status, &*output), (Some(0), ""));
+    assert!(
+        note.ends_with(", run: milena topics undelete letters\n"),
+        "{note}"
+    );
     cluster.check(
-        &["topics --delete --topic letters", "topics --list"],
+        &["topics --list"],
         &expect![[r#"
-            $ milena topics --delete --topic letters
             $ milena topics --list
         "#]],
     );

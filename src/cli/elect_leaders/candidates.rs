@@ -134,7 +134,8 @@ fn row(plan: &ElectionPlan, candidate: &Candidate) -> [String; 7] {
     let is_bound = plan
         .candidates
         .iter()
-        .any(|other| other.was_in_sync && other.state.log_end().is_none());
+        .any(|other| other.was_in_sync && other.state.log_end().is_none())
+        || plan.candidates.iter().all(|other| !other.was_in_sync);
     let loss = log.map(|log| match (plan.missing_offsets(log), is_bound) {
         (0, true) => "unknown".to_owned(),
         (offsets, true) => format!("at least {offsets} offsets"),

@@ -39,7 +39,7 @@ fn tabbed(title: &str, body: Markup) -> Page {
     ])
 }
 
-fn check_permission(cx: &Context) -> Result<()> {
+pub(super) fn check_permission(cx: &Context) -> Result<()> {
     let denied = "This page needs the Describe permission on the cluster.";
     cx.sees_cluster()
         .then_some(())

@@ -12,7 +12,6 @@ use crate::layout::Page;
 use crate::params::link;
 use crate::widgets::{self, field};
 use milena_client::{NewPartitions, NewTopic};
-use milena_toolkit::units;
 use milena_wire::CollectTree as _;
 use milena_wire::model::{Offset, TopicPartition};
 
@@ -48,17 +47,20 @@ pub(crate) async fn create(cx: &Context) -> Result<String> {
     let mut topic = NewTopic::new(cx.params.required("topic")?.trim());
     topic.partitions = cx.params.optional_number("partitions")?;
     topic.replication_factor = cx.params.optional_number("replicas")?;
-    let mut configs = Vec::new();
-    for (key, value) in cx.params.assignments("configs")? {
-        let value = units::parse(key, value)?;
-        configs.push(format!("{key}={value}"));
+    let configs = cx.params.topic_configs("configs")?;
+    audit_configs(cx, &configs);
+    for (key, value) in configs {
         topic = topic.config(key, value);
-    }
-    if !configs.is_empty() {
-        cx.audit("configs", configs.join(" "));
     }
     cx.admin()?.create_topic(topic).await?;
     Ok(done(cx, "topic-created"))
+}
+
+pub(super) fn audit_configs(cx: &Context, configs: &[(String, String)]) {
+    if !configs.is_empty() {
+        let lines = configs.iter().map(|(key, value)| format!("{key}={value}"));
+        cx.audit("configs", Vec::from_iter(lines).join(" "));
+    }
 }
 
 pub(crate) async fn add_partitions_form(cx: &Context) -> Result<Page> {
@@ -128,7 +130,7 @@ pub(crate) async fn delete_records(cx: &Context) -> Result<String> {
 pub(crate) async fn delete_form(cx: &Context) -> Result<Page> {
     let topic = cx.topic().await?;
     let fields = html! {
-        p { "This permanently deletes " strong { (topic.name) } " with all records in its " (format::plural(topic.partitions.len(), "partition")) "." }
+        p { "This deletes " strong { (topic.name) } " with all records in its " (format::plural(topic.partitions.len(), "partition")) ". If the cluster retains deleted topics, it can be restored until it expires." }
         (field(cx, "confirm", "Type the topic's name to confirm").required().input("text"))
     };
     Ok(subpage(
@@ -144,7 +146,7 @@ pub(crate) async fn delete(cx: &Context) -> Result<String> {
     Ok("/topics?done=topic-deleted".to_owned())
 }
 
-fn confirmed_name(cx: &Context) -> Result<&str> {
+pub(super) fn confirmed_name(cx: &Context) -> Result<&str> {
     let name = cx.params.required("topic")?;
     if cx.params.get("confirm").trim() != name {
         return Err(PageError::invalid(

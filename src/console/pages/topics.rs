@@ -76,7 +76,10 @@ pub(crate) fn list(cx: &Context) -> Page {
         }
     } };
     // An ACL on a name or prefix also allows creating topics, so the button is always offered.
-    let actions = html! { @if cx.is_writable() { a.button.primary href="/topics/create" { "Create topic" } } };
+    let actions = html! {
+        @if cx.sees_cluster() { a.button href="/topics/deleted" { "Deleted topics" } }
+        @if cx.is_writable() { a.button.primary href="/topics/create" { "Create topic" } }
+    };
     Page::new("Topics", body)
         .subtitle(html! { (format::plural(topics.len(), "topic")) })
         .actions(actions)
