@@ -11,6 +11,7 @@ use milena::broker::{AppendError, Broker, BrokerHandle, Environment, PartitionHa
 use milena::config::ServerConfig;
 use milena::message;
 use milena::metadata::{Image, ResourceKind};
+use milena::model::deleted_topics::Undeletion;
 use milena::model::{BrokerId, Offset, Timestamp, TopicPartition};
 use milena::protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use milena::protocol::messages::{
@@ -23,6 +24,8 @@ use milena::security::{QuotaName, QuotaValue};
 use serde::Deserialize;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+use crate::binary::until;
 
 /// The state that clients observed before the broker stopped.
 #[derive(Deserialize)]
@@ -61,6 +64,15 @@ struct Expected {
     /// The responses of the schema registry, by path.
     #[serde(default)]
     registry: BTreeMap<String, serde_json::Value>,
+    retained: Option<Retained>,
+}
+
+/// The only deleted topic that can be restored.
+#[derive(Deserialize)]
+struct Retained {
+    partition: ExpectedPartition,
+    /// The offset of the group `keeper`.
+    committed: i64,
 }
 
 #[derive(Deserialize)]
@@ -473,12 +485,53 @@ async fn opens(fixture: &str) {
         );
         broker.stop().await.expect("stop the broker");
     }
+    if let Some(retained) = &seen.retained {
+        let broker = start(directory.path()).await;
+        check_restoration(&broker, retained).await;
+        broker.stop().await.expect("stop the broker");
+    }
+}
+
+async fn check_restoration(broker: &BrokerHandle, expected: &Retained) {
+    let client = broker.client(&[]).expect("a client");
+    let admin = client.admin().expect("an admin client");
+    let deleted = admin
+        .list_deleted_topics(None)
+        .await
+        .expect("list the topics");
+    assert_eq!(deleted.len(), 1);
+    let undeletion = Undeletion {
+        validate_only: false,
+        id: deleted[0].id,
+        name: "back".to_owned(),
+        configs: Vec::new(),
+    };
+    admin
+        .undelete_topic(undeletion)
+        .await
+        .expect("restore the topic");
+    let partition = broker.partition("back", 0);
+    until("the partition has a leader", async || {
+        partition.offsets().await.is_ok()
+    })
+    .await;
+    let offsets = partition.offsets().await.expect("get the offsets");
+    assert_eq!(
+        offsets,
+        Offset(expected.partition.start)..Offset(expected.partition.end)
+    );
+    assert_eq!(read(&partition).await.0, expected.partition.records);
+    assert_eq!(
+        committed_offset(broker, "keeper", "back").await.0,
+        expected.committed
+    );
 }
 
 /// One release per storage format, as listed in ARCHITECTURE.md.
-const RELEASES: [&str; 16] = [
+const RELEASES: [&str; 17] = [
     "ec3d493", "9bd3411", "7509321", "be1a398", "8612658", "2498a96", "368baf9e", "63124b84",
     "da9debe5", "4069a0a6", "c9b4ddf4", "64fa2d5b", "a6970c7d", "8d47b700", "8cddd609", "66bbeac1",
+    "eddc2c32",
 ];
 
 #[tokio::test]
