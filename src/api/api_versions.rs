@@ -6,7 +6,6 @@ use super::gateway::{Gateway, StaticConfig};
 use super::request_context::RequestContext;
 use super::table;
 use crate::connection::ClientSoftware;
-use crate::data::produce::renamed_topics::offer_version;
 use milena_metadata::Image;
 use milena_metadata::controller::FEATURES;
 use milena_wire::message;
@@ -49,15 +48,14 @@ pub(super) async fn handle(
         });
     }
     let image = gateway.image.load();
+    let offer = &context.connection.version_offer;
     let mut response = message!(ApiVersionsResponse {
         api_keys: table::API_TABLE
             .iter()
             .map(|row| {
                 let mut api = advertised(row);
-                api.max_version = row.max_with(gateway.config.has_two_phase_commit);
-                if row.key == api_key::PRODUCE {
-                    api.max_version = offer_version(&image, &context.connection, api.max_version);
-                }
+                let supported = row.max_with(gateway.config.has_two_phase_commit);
+                api.max_version = offer.limit(&image, row.key, supported);
                 api
             })
             .collect(),

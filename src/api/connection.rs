@@ -12,6 +12,7 @@ use crate::affinity::Affinity;
 use crate::data::produce::producer_admission::ProducerAdmission;
 use crate::data::share::sessions::SessionOwner;
 use crate::quotas::Throttle;
+use crate::renamed_topics::VersionOffer;
 use milena_net::WaitingBytes;
 use milena_security::identity::{Groups, Identity};
 use milena_security::sasl::Login;
@@ -67,8 +68,7 @@ pub struct Connection {
     pub(super) is_waiting: Cell<bool>,
     /// The topics in which a batch may have been deferred, which later ones must not overtake.
     pub(super) producer_admission: RefCell<ProducerAdmission>,
-    /// Whether ApiVersions has offered a version of Produce with topic ids.
-    pub(super) may_produce_by_id: Cell<bool>,
+    pub(super) version_offer: VersionOffer,
     /// Whether a compute thread has the batches of a Produce request, which no other may overtake.
     pub(super) is_validating: Cell<bool>,
     pub(super) affinity: RefCell<Affinity>,
@@ -103,7 +103,7 @@ impl Connection {
             is_node: Cell::new(false),
             is_waiting: Cell::new(false),
             producer_admission: RefCell::default(),
-            may_produce_by_id: Cell::new(false),
+            version_offer: VersionOffer::default(),
             is_validating: Cell::new(false),
             affinity: RefCell::default(),
             fetch_session: Cell::new(0),

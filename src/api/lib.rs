@@ -37,6 +37,7 @@ pub mod node_report;
 mod node_status;
 mod quotas;
 pub mod registry_link;
+mod renamed_topics;
 pub mod request_context;
 pub mod sasl;
 mod schema_registry;

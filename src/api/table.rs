@@ -79,7 +79,8 @@ macro_rules! serve {
                 pending.finish(&response);
                 let throttle_ms = context.throttle_time_ms(gateway.data.clock);
                 let response = with_throttle_time!($request, response, throttle_ms);
-                handler::respond(correlation_id, version, &response)
+                let reply = handler::respond(correlation_id, version, &response);
+                context.connection.version_offer.conclude(reply)
             })
         }
     };

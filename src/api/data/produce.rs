@@ -8,7 +8,6 @@
 
 pub(crate) mod producer_admission;
 mod rejections;
-pub(crate) mod renamed_topics;
 mod schema_ids;
 mod validation;
 
@@ -70,10 +69,13 @@ pub(crate) fn handle(
             return Box::pin(std::future::ready(Reply::Close(reason)));
         }
     };
-    if renamed_topics::needs_new_version(&gateway.image.load(), &context.connection, &request) {
-        let reason =
-            "a topic was restored under another name, so the producer must reconnect and name it";
-        return Box::pin(std::future::ready(Reply::Close(reason.to_owned())));
+    let ids = request.topics().filter_map(|(key, _)| match key {
+        TopicKey::Id(id) => Some(id),
+        TopicKey::Name(_) => None,
+    });
+    let offer = &context.connection.version_offer;
+    if let Some(reply) = offer.refuse_produce(&gateway.image.load(), ids) {
+        return Box::pin(std::future::ready(reply));
     }
     if is_worth_releasing {
         request.detach_from_frame();

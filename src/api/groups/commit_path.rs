@@ -94,6 +94,9 @@ pub(crate) fn find_topic<'a>(
     id: Option<TopicId>,
     context: &RequestContext,
 ) -> Result<&'a Arc<TopicImage>, ErrorCode> {
+    if let Some(id) = &id {
+        context.connection.version_offer.admit(image, id)?;
+    }
     let found = match id {
         Some(id) => Some(image.topic_by_id(&id).ok_or(ErrorCode::UnknownTopicId)?),
         None => image.topic(name),

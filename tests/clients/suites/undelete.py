@@ -218,6 +218,7 @@ with check("topics in use return under their own names, with one broker down thr
     start(site.nodes[2])
     site.wait_until_healthy()
     site.nodes[0].kill()
+    site.wait_for("milena topics describe --under-replicated-partitions", TOPICS[-1])
     for client, topic in zip(CLIENTS, TOPICS, strict=True):
         after = read(site, topic)
         equal(set(before[topic]) - set(after), set(), f"the missing records of {topic}")

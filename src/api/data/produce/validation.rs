@@ -9,7 +9,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use super::renamed_topics::is_renamed_id;
 use super::schema_ids::{self, Rejection, Uses};
 use crate::data::partition_queries::find_permitted;
 use crate::data_path::{DataPath, find_led_partition};
@@ -176,8 +175,8 @@ impl Admission<'_> {
     fn topic<'a>(&self, image: &'a Image, key: &TopicKey) -> Result<&'a TopicImage, ErrorCode> {
         self.in_transaction?;
         let topic = find_permitted(image, self.context, Operation::Write, key)?;
-        if is_renamed_id(image, key) {
-            return Err(ErrorCode::UnknownTopicId);
+        if let TopicKey::Id(id) = key {
+            self.context.connection.version_offer.admit(image, id)?;
         }
         let admin = self.context.client_id.as_deref() == Some(ADMIN_CLIENT_ID);
         if (topic.is_internal() && !admin) || is_owned_by_registry(image, &topic.name) {
