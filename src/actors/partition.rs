@@ -491,8 +491,11 @@ async fn reply_after_log_start_checkpoint(
     slot: Slot<Result<Offset, DeleteRecordsError>>,
 ) {
     if let Err(error) = dir.logs.checkpoint_log_start(&name).await {
-        // Reply anyway, as Kafka does. The next periodic checkpoint writes it.
         log::warn!("could not checkpoint the new log start offset: {error}");
+        // A later checkpoint writes it, unless the directory has failed. The caller then retries.
+        if !error.is_passing() {
+            return;
+        }
     }
     slot.reply(Ok(start));
 }

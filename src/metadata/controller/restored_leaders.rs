@@ -74,7 +74,11 @@ impl Planner<'_, '_> {
             return;
         };
         let mut partition = partition.clone();
-        partition.isr = Arc::from_iter(copies.iter().map(|copy| copy.broker));
+        // A broker in maintenance leads only an ISR of such brokers, and hands over when another joins.
+        let members = copies
+            .iter()
+            .filter(|copy| is_resting(copy) || !is_resting(leader));
+        partition.isr = Arc::from_iter(members.map(|copy| copy.broker));
         partition.set_leader(leader.broker);
         partition.partition_epoch = partition.partition_epoch.saturating_add(1);
         partition.set_special(SpecialReplicas {

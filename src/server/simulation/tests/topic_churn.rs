@@ -64,7 +64,8 @@ struct Churn<'a> {
     /// The highest offset of a DeleteRecords request that may still be in the network. It names the
     /// topic, and so can hit a successor.
     stray_removal: Cell<i64>,
-    /// The values of Produce requests that may still be in the network, which can name the topic too.
+    /// The values that were not acknowledged. Their requests can name the topic too, and so be delayed
+    /// until a successor has that name, or reach a broker that still serves a predecessor.
     stray_values: RefCell<BTreeSet<u64>>,
 }
 
@@ -131,9 +132,7 @@ impl Churn<'_> {
                 .produce(life.topic, index, &[(None, value)], trial.now(), None)
                 .await;
             let Ok((0, offset)) = produced else {
-                if produced.is_err() {
-                    self.stray_values.borrow_mut().insert(value);
-                }
+                self.stray_values.borrow_mut().insert(value);
                 trial.sleep_random(500).await;
                 continue;
             };
