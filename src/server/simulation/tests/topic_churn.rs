@@ -127,6 +127,13 @@ impl Churn<'_> {
         for value in trial.new_values(trial.simulation.below(10)) {
             let index = (value % self.partitions as u64) as i32;
             let contents = &mut life.partitions[index as usize];
+            // While a renamed topic exists, writes name their topic. A broker that is behind would take
+            // them for its predecessor, as in Kafka before topic ids, so reads by id rule that out.
+            let probe = client.fetch(life.topic, index, 0, Duration::ZERO).await;
+            if !probe.is_ok_and(|fetched| fetched.error_code <= 1) {
+                trial.sleep_random(500).await;
+                continue;
+            }
             contents.tried.insert(value);
             let produced = client
                 .produce(life.topic, index, &[(None, value)], trial.now(), None)
@@ -142,7 +149,10 @@ impl Churn<'_> {
                 "{:?}",
                 life.topic
             );
-            if contents.committed.is_none() && client.find_coordinator(self.name).await == Ok(0) {
+            if contents.committed.is_none()
+                && client.find_coordinator(self.name).await == Ok(0)
+                && client.committed(self.name, life.topic, index).await.is_ok()
+            {
                 // A second commit could be overtaken by the first.
                 let no_member = Membership {
                     id: String::new(),
