@@ -247,7 +247,7 @@ class Deployment:
         self.verify_reads(self.kills)
 
     def deletion(self) -> None:
-        """DeleteRecords and topic deletion remove the topic's objects, and no others"""
+        """DeleteRecords and the purge of a topic remove the topic's objects, and no others"""
         def delete_before(offset: int) -> None:
             (future,) = self.admin.delete_records([TopicPartition("kills", 0, offset)]).values()
             equal(future.result(30).low_watermark, offset, "the low watermark")
@@ -266,6 +266,7 @@ class Deployment:
         self.librdkafka.write(self.kills, 2 * RECORDS, ["plain"])
         wait_until("uploads continue in the emptied tier", remote_segments)
         self.admin.delete_topics(["kills"])["kills"].result(30)
+        self.milena("topics", "--bootstrap-server", self.nodes[0].bootstrap, "--purge", "--topic", "kills")
         wait_until("the topic's objects are deleted", lambda: not self.objects_of_kills())
         equal({key for key in self.objects_of_events if "/segments/" in key} - self.objects(), set(), "the set of lost objects")
 
