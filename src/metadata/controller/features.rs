@@ -101,6 +101,9 @@ const ELR_VERSION: &str = "eligible.leader.replicas.version";
 /// adds mirrors; level 7 adds their promotion without a control record, and retains deleted topics.
 pub const RECORDS_VERSION: &str = "milena.metadata.version";
 pub const RECORDS_VERSION_MAX: i16 = 7;
+/// The level to which a single node raises itself. At the next one, the deletion of any topic would
+/// prevent a rollback.
+const RECORDS_LEVEL_ALONE: i16 = 6;
 
 /// Returns the level of [`RECORDS_VERSION`]. Check it on the planned image before writing a record
 /// that needs a level above 1. Every cluster with a registered broker is at level 1 or higher.
@@ -138,13 +141,13 @@ impl Planner<'_, '_> {
     /// Finalizes feature levels when a broker registers.
     ///
     /// A new cluster gets the highest levels. An existing cluster keeps its levels, except that
-    /// [`RECORDS_VERSION`] is raised where that is safe: to the maximum on a single node, and to 1
-    /// otherwise, because releases below level 1 supported only one node. A single node also
+    /// [`RECORDS_VERSION`] is raised where that is safe: to [`RECORDS_LEVEL_ALONE`] on a single node,
+    /// and to 1 otherwise, because releases below level 1 supported only one node. A single node also
     /// enables share and streams groups, once, when it first runs a release that has them.
     pub(super) fn finalize_features(&mut self) {
         let is_new = !self.image().features.contains_key(METADATA_VERSION);
         let is_alone = self.config().is_alone && self.image().brokers.len() == 1;
-        let readable = if is_alone { RECORDS_VERSION_MAX } else { 1 };
+        let readable = if is_alone { RECORDS_LEVEL_ALONE } else { 1 };
         let records = (!is_new && records_level(self.image()) < readable)
             .then_some((RECORDS_VERSION, readable));
         let gains_group_types = is_alone

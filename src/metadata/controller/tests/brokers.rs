@@ -348,8 +348,8 @@ fn an_upgraded_cluster_keeps_its_feature_level_until_it_is_raised() {
     cluster.submit(register(1, 2, false));
     assert_eq!(
         records_level(cluster.image()),
-        RECORDS_VERSION_MAX,
-        "a single node upgrades"
+        6,
+        "a single node upgrades as far as it can still roll back"
     );
     let level = |cluster: &Cluster| cluster.image().features[METADATA_VERSION];
     assert_eq!(level(&cluster), 30);
