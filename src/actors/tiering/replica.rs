@@ -392,3 +392,10 @@ impl Replica {
         }
     }
 }
+
+impl Drop for Replica {
+    /// The cache of failed reads can keep the status alive, although nothing retries these tasks.
+    fn drop(&mut self) {
+        self.clear_status();
+    }
+}
