@@ -143,7 +143,7 @@ pub(super) fn set_aside(
 }
 
 /// Sets a partition's directory aside if it has no readable topic id. Blocks.
-fn set_aside_if_unidentified(
+pub(super) fn set_aside_if_unidentified(
     device: &Device,
     name: &TopicPartition,
     unique: Uuid,

@@ -11,6 +11,7 @@ use futures_util::future::join_all;
 use crate::log::lifecycle::Retain;
 use crate::log_dir::LogDir;
 use crate::log_dir::assignment::LogDirs;
+use crate::log_dir::strays::set_aside_if_unidentified;
 use crate::runtime::clock::Clock;
 use crate::runtime::probe::{self, Point};
 use milena_metadata::Image;
@@ -21,7 +22,7 @@ use milena_storage::log_dir::retained::{self, CopyState};
 use milena_storage::partition_metadata::read_partition_metadata;
 use milena_storage::replica_state::ReplicaOffsets;
 use milena_storage::{Log, LogConfig, RecoveryInput, StorageError};
-use milena_wire::model::{BrokerId, DirectoryId, LeaderEpoch, TopicId, TopicPartition};
+use milena_wire::model::{BrokerId, DirectoryId, LeaderEpoch, TopicId, TopicPartition, Uuid};
 
 /// A replica of a deleted topic, whose name is claimed.
 #[derive(Clone)]
@@ -163,7 +164,7 @@ impl LogDirs {
     }
 
     /// Keeps an incomplete copy of a replica that is offline, and frees its name.
-    pub(crate) fn retain_offline(self: &Arc<Self>, replica: DeletedReplica) {
+    pub(crate) fn retain_offline(self: &Arc<Self>, replica: DeletedReplica, unique: Uuid) {
         let Some(location) = self.take_offline(&replica.name) else {
             return;
         };
@@ -184,8 +185,20 @@ impl LogDirs {
                 }
                 keeper.retain_closed(&dir, &replica, None)
             };
-            // The log of a topic with this name sets aside whatever remains.
-            let _ = location.dir.device.run(retain).await;
+            let is_retained = matches!(location.dir.device.run(retain).await, Ok(true));
+            // A new topic with this name sets aside only the logs that have a topic id.
+            let remaining = Some(&location.dir).filter(|_| !is_retained);
+            let copies = location.duplicates.iter().chain(remaining);
+            for dir in copies.filter(|dir| !dir.device.is_offline()) {
+                let device = Arc::clone(&dir.device);
+                let partition = name.clone();
+                let set_aside = move || set_aside_if_unidentified(&device, &partition, unique);
+                if let Err(error) = dir.device.run(set_aside).await {
+                    log::warn!(
+                        "the log of the deleted partition {name} could not be set aside: {error}"
+                    );
+                }
+            }
             dirs.forget(&name);
             drop(guard);
         });

@@ -23,7 +23,7 @@ use crate::partition::opener::{HostedPartition, NotOpened, Opened};
 use crate::partition::replica_gauges::ReplicaState;
 use crate::runtime::unfinished::Unfinished;
 use milena_metadata::{Delta, Image, PartitionImage, ResourceKind, TopicImage};
-use milena_wire::model::TopicPartition;
+use milena_wire::model::{TopicPartition, Uuid};
 
 /// The delay before a log is opened again after a transient error. Each attempt repeats recovery.
 const OPEN_RETRY_DELAY: Duration = Duration::from_secs(30);
@@ -131,7 +131,8 @@ impl PartitionHost {
 
     fn forget_offline(&self, (topic, _): PartitionKey, name: TopicPartition) {
         if let Some(replica) = DeletedReplica::of(&self.image, self.opener.broker, &name, topic) {
-            return self.opener.dirs.retain_offline(replica);
+            let unique = Uuid::from_random((self.opener.random)());
+            return self.opener.dirs.retain_offline(replica, unique);
         }
         let deleted = self.image.topic_by_id(&topic).is_none().then_some(topic);
         self.opener
