@@ -169,6 +169,8 @@ fn a_hold_on_a_running_broker_pauses_compaction_and_keeps_every_object() {
             "uploaded segments fill the disk"
         );
         assert!(site.objects("indexes/").len() > 1);
+        let is_final = [("milena.deleted.retention.ms", Some("0"))];
+        site.broker.alter_topic("letters", &is_final).await.unwrap();
         let objects = site.objects("topics/");
         site.broker.delete_topic("letters").await.unwrap();
         assert_health(

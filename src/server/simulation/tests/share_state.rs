@@ -107,6 +107,7 @@ fn the_share_state_log_shrinks_to_one_snapshot_per_live_share_partition() {
         assert_eq!(start_offsets(&client, topic_id).await, [107, 7]);
 
         broker.delete_topic("jobs").await.unwrap();
+        client.purge(jobs).await.unwrap();
         simulation.pass(PRUNED_WITHIN).await;
         let stored = broker.partition(SHARE_GROUP_STATE, 0).offsets().await;
         assert_eq!(stored.unwrap(), Offset(106)..Offset(106));

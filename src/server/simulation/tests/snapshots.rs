@@ -246,6 +246,8 @@ fn snapshots_are_deleted_with_their_topic_or_its_compaction() {
             writer.verify().await;
             let broker = &writer.site.broker;
             if is_deleted {
+                let is_final = [("milena.deleted.retention.ms", Some("0"))];
+                broker.alter_topic("table", &is_final).await.unwrap();
                 broker.delete_topic("table").await.unwrap();
             } else {
                 let policy = [("cleanup.policy", Some("delete"))];
