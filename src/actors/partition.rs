@@ -26,6 +26,7 @@ pub(crate) mod missing_segments;
 mod notifications;
 mod offline;
 pub mod opener;
+mod producer_hold;
 pub mod published_bounds;
 mod reads;
 mod replica_gauges;
@@ -81,7 +82,7 @@ use milena_replication::{
     WriteOutcome,
 };
 use milena_storage::LogReader;
-use milena_wire::model::{LOST_DIRECTORY, Offset, TopicPartition};
+use milena_wire::model::{LOST_DIRECTORY, Moment, Offset, TopicPartition};
 
 /// A delayed request, with the reply to send if it succeeds.
 enum Caller {
@@ -117,6 +118,8 @@ pub struct PartitionActor {
     /// For `__consumer_offsets`: the group coordinator that handles transaction markers.
     marker_coordinator: Option<Recipient<WriteMarker>>,
     verifying: Verification,
+    /// When writes resume although the producer state may be incomplete.
+    producer_hold_end: Option<Moment>,
     /// The bytes appended since the high watermark last reached the log end.
     bytes_uncommitted: usize,
     effects: Vec<Effect>,
@@ -193,6 +196,7 @@ impl PartitionActor {
             listeners: Vec::new(),
             marker_coordinator: None,
             verifying: Verification::new(parts.verifier),
+            producer_hold_end: None,
             bytes_uncommitted: 0,
             effects: Vec::new(),
             pending_replies: PendingReplies::default(),
@@ -397,10 +401,16 @@ impl Handler<Append> for PartitionActor {
 
 impl PartitionActor {
     /// Checks leadership and the ISR size, then sends the batch to the log.
-    fn send_to_log(&self, append: Append) {
+    fn send_to_log(&mut self, append: Append) {
         let accepted = self
             .partition
             .handle_append(append.acks, append.current_epoch);
+        if accepted.is_ok()
+            && let Some(error) = self.producer_hold(&append)
+        {
+            self.verifying.note_attempt(&append, self.clock.now());
+            return append.slot.reply(Err(error));
+        }
         match accepted {
             Ok(epoch) => self.log.do_send(AppendToLog {
                 first_sequence_max: self.verifying.first_sequence_max(&append),

@@ -385,6 +385,11 @@ impl Partition {
         self.assignment.isr.iter().any(|id| *id != self.broker)
     }
 
+    /// Whether the partition is assigned to another broker too.
+    pub fn has_other_replicas(&self) -> bool {
+        self.assignment.replicas.len() > 1
+    }
+
     /// Handles the controller's rejection of the [`Effect::AlterIsr`] for `partition_epoch`.
     ///
     /// Do not call this if the controller has a newer partition epoch or did not respond. The

@@ -72,6 +72,12 @@ impl Damages {
         !unread && self.of(damage.segment).contains(damage)
     }
 
+    /// Returns whether recovery has skipped this range, or may have misread it.
+    pub(super) fn affects_producer_state(&self, damage: &Damage) -> bool {
+        self.unread.contains(&(damage.segment, damage.position))
+            || self.replayed.contains(&damage.first_offset)
+    }
+
     /// Returns whether a segment has any damaged range.
     pub(super) fn touch(&self, segment: Offset) -> bool {
         !self.ranges.is_empty() && !self.of(segment).is_empty()

@@ -170,6 +170,17 @@ impl LogReader {
             .collect()
     }
 
+    /// Returns a retained damaged range whose batches the producer state may lack.
+    #[doc(hidden)]
+    pub fn damage_in_producer_state(&self) -> Option<Damage> {
+        let view = self.shared.view();
+        let is_retained = |range: &&Damage| range.next_offset > view.log_start_offset;
+        let mut ranges = view.damages.ranges.iter().filter(is_retained);
+        ranges
+            .find(|range| view.damages.affects_producer_state(range))
+            .cloned()
+    }
+
     /// Returns the number of known damaged ranges.
     pub fn damages_count(&self) -> usize {
         self.damages().len()

@@ -5,7 +5,8 @@ use super::scenario::{BROKERS, Scenario, VOTERS, host, node_config};
 use super::*;
 use milena_metadata::PartitionImage;
 use milena_wire::model::health::Kind;
-use milena_wire::model::{BrokerId, ErrorCode};
+use milena_wire::model::{BrokerId, ErrorCode, ProducerEpoch, ProducerId};
+use milena_wire::record::BatchBuilder;
 
 const FLOOR_BYTES: u64 = 1_000_000;
 const MONTH_MS: i64 = 30 * 86_400_000;
@@ -220,6 +221,70 @@ fn damage_that_every_replica_has_empties_none_of_them() {
         );
         assert_eq!(nodes_with(&scenario, Kind::LogDamaged).await.len(), 3);
         scenario.assert_writable("letters").await;
+    });
+}
+
+/// Writes the batch of one idempotent producer to the leader of `letters`.
+async fn produce_sequence(scenario: &Scenario, sequence: i32) -> ErrorCode {
+    let batch = BatchBuilder::new().producer(ProducerId(7), ProducerEpoch(0), sequence);
+    let leader = letters(scenario).leader.0;
+    scenario
+        .produce_batch(leader, ("letters", 0), -1, batch)
+        .await
+}
+
+/// Restarts the cluster after damaging the producer's second batch on `brokers`.
+async fn damage_last_sequence(simulation: &Simulation, brokers: &[i32]) -> Scenario {
+    let mut scenario = start(simulation).await;
+    assert_eq!(produce_sequence(&scenario, 0).await, ErrorCode::None);
+    let position = segment(&mut scenario, 1).unwrap().len();
+    assert_eq!(produce_sequence(&scenario, 1).await, ErrorCode::None);
+    scenario.assert_writable("letters").await;
+    scenario.pass_seconds(10).await;
+    for id in BROKERS {
+        scenario.node(id).kill().await;
+        // Without a snapshot, the producer state is rebuilt from the batches.
+        let node = scenario.node(id);
+        for path in node.files().keys() {
+            if path.starts_with("/data/letters-0") && path.extension() == Some("snapshot".as_ref())
+            {
+                node.disk().remove_file_if_present(path).unwrap();
+            }
+        }
+    }
+    for id in brokers {
+        // The high byte of the batch length.
+        scenario.node(*id).flip_bit(SEGMENT.as_ref(), position + 8);
+    }
+    scenario.start(config_of).await;
+    scenario
+}
+
+#[test]
+fn a_leader_that_has_skipped_a_damaged_batch_lets_its_producer_retry() {
+    Simulation::run(1, async |simulation| {
+        // Whichever of them leads, only broker 3 has the batch.
+        let scenario = damage_last_sequence(&simulation, &[1, 2]).await;
+        let mut errors = Vec::new();
+        while errors.last() != Some(&ErrorCode::None) && errors.len() < 300 {
+            errors.push(produce_sequence(&scenario, 2).await);
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        assert!(errors.contains(&ErrorCode::KafkaStorageError), "{errors:?}");
+        assert!(!errors.contains(&ErrorCode::OutOfOrderSequenceNumber));
+        assert_eq!(errors.last(), Some(&ErrorCode::None));
+    });
+}
+
+#[test]
+fn idempotent_writes_resume_if_no_replica_has_the_damaged_batch() {
+    Simulation::run(1, async |simulation| {
+        let scenario = damage_last_sequence(&simulation, &BROKERS).await;
+        scenario.pass_seconds(20).await;
+        let held = produce_sequence(&scenario, 1).await;
+        assert_eq!(held, ErrorCode::KafkaStorageError);
+        scenario.pass_seconds(45).await;
+        assert_eq!(produce_sequence(&scenario, 1).await, ErrorCode::None);
     });
 }
 
