@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use super::LogDir;
 use super::assignment::{LogDirs, partition_named};
+use super::copies::closing::DeletedReplica;
 use crate::log::device::Device;
 use crate::runtime::disk_threads::DiskThreads;
 use milena_metadata::Image;
@@ -57,11 +58,12 @@ impl LogDirs {
 
     /// Forgets an offline partition that is no longer assigned. Its logs without a topic id are set
     /// aside first, because a new topic of that name could not tell them from its own. Those
-    /// of a `deleted` topic are removed.
+    /// of a `deleted` topic are removed, unless the broker keeps a `copy`.
     pub(crate) fn forget_offline(
         self: &Arc<Self>,
         name: TopicPartition,
         deleted: Option<TopicId>,
+        copy: Option<DeletedReplica>,
         random: &dyn Fn() -> [u8; 16],
     ) {
         let Some(location) = self.take_offline(&name) else {
@@ -73,9 +75,14 @@ impl LogDirs {
         let dirs = Arc::clone(self);
         let unique = Uuid::from_random(random());
         let threads = location.dir.device.threads().clone();
+        let guard = (copy.as_ref()).map(|copy| self.retained.begin_making(Some(copy.topic_id)));
         run_in_background(threads, move || {
-            let deleted = BTreeSet::from_iter(deleted);
-            let copies = location.duplicates.iter().chain([&location.dir]);
+            // A log that could not become a copy stays on disk.
+            let deleted = BTreeSet::from_iter(deleted.filter(|_| copy.is_none()));
+            let is_retained = copy
+                .is_some_and(|copy| matches!(dirs.retain_offline(&location.dir, &copy), Ok(true)));
+            let remaining = Some(&location.dir).filter(|_| !is_retained);
+            let copies = location.duplicates.iter().chain(remaining);
             for dir in copies.filter(|dir| !dir.device.is_offline()) {
                 if let Ok(true) = delete_if_among(&dir.device, &name, &deleted, unique) {
                     dir.logs.remove(&name);
@@ -86,6 +93,7 @@ impl LogDirs {
                 }
             }
             dirs.forget(&name);
+            drop(guard);
         });
     }
 
@@ -143,7 +151,7 @@ pub(super) fn set_aside(
 }
 
 /// Sets a partition's directory aside if it has no readable topic id. Blocks.
-pub(super) fn set_aside_if_unidentified(
+fn set_aside_if_unidentified(
     device: &Device,
     name: &TopicPartition,
     unique: Uuid,

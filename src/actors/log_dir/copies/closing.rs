@@ -11,7 +11,6 @@ use futures_util::future::join_all;
 use crate::log::lifecycle::Retain;
 use crate::log_dir::LogDir;
 use crate::log_dir::assignment::LogDirs;
-use crate::log_dir::strays::set_aside_if_unidentified;
 use crate::runtime::clock::Clock;
 use crate::runtime::probe::{self, Point};
 use milena_metadata::Image;
@@ -22,7 +21,7 @@ use milena_storage::log_dir::retained::{self, CopyState};
 use milena_storage::partition_metadata::read_partition_metadata;
 use milena_storage::replica_state::ReplicaOffsets;
 use milena_storage::{Log, LogConfig, RecoveryInput, StorageError};
-use milena_wire::model::{BrokerId, DirectoryId, LeaderEpoch, TopicId, TopicPartition, Uuid};
+use milena_wire::model::{BrokerId, DirectoryId, LeaderEpoch, TopicId, TopicPartition};
 
 /// A replica of a deleted topic, whose name is claimed.
 #[derive(Clone)]
@@ -163,45 +162,16 @@ impl LogDirs {
         true
     }
 
-    /// Keeps an incomplete copy of a replica that is offline, and frees its name.
-    pub(crate) fn retain_offline(self: &Arc<Self>, replica: DeletedReplica, unique: Uuid) {
-        let Some(location) = self.take_offline(&replica.name) else {
-            return;
-        };
-        let guard = self.retained.begin_making(Some(replica.topic_id));
-        let dirs = Arc::clone(self);
-        let dir = Arc::clone(&location.dir);
-        milena_net::spawn(async move {
-            let name = replica.name.clone();
-            let keeper = Arc::clone(&dirs);
-            let retain = move || {
-                let path = dir
-                    .device
-                    .path()
-                    .join(current_directory_name(&replica.name));
-                let id = read_partition_metadata(dir.device.disk().as_ref(), &path)?;
-                if dir.device.is_offline() || id != Some(replica.topic_id) {
-                    return Ok(false);
-                }
-                keeper.retain_closed(&dir, &replica, None)
-            };
-            let is_retained = matches!(location.dir.device.run(retain).await, Ok(true));
-            // A new topic with this name sets aside only the logs that have a topic id.
-            let remaining = Some(&location.dir).filter(|_| !is_retained);
-            let copies = location.duplicates.iter().chain(remaining);
-            for dir in copies.filter(|dir| !dir.device.is_offline()) {
-                let device = Arc::clone(&dir.device);
-                let partition = name.clone();
-                let set_aside = move || set_aside_if_unidentified(&device, &partition, unique);
-                if let Err(error) = dir.device.run(set_aside).await {
-                    log::warn!(
-                        "the log of the deleted partition {name} could not be set aside: {error}"
-                    );
-                }
-            }
-            dirs.forget(&name);
-            drop(guard);
-        });
+    /// Keeps an incomplete copy of a replica that is offline. Returns whether it did. Blocks.
+    pub(in crate::log_dir) fn retain_offline(
+        &self,
+        dir: &LogDir,
+        replica: &DeletedReplica,
+    ) -> Result<bool, StorageError> {
+        let name = current_directory_name(&replica.name);
+        let disk = dir.device.disk().as_ref();
+        let id = read_partition_metadata(disk, &dir.device.path().join(name))?;
+        Ok(id == Some(replica.topic_id) && self.retain_closed(dir, replica, None)?)
     }
 
     /// Makes copies of the logs whose deletion this broker has missed. Call it with the first image,

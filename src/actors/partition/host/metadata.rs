@@ -23,7 +23,7 @@ use crate::partition::opener::{HostedPartition, NotOpened, Opened};
 use crate::partition::replica_gauges::ReplicaState;
 use crate::runtime::unfinished::Unfinished;
 use milena_metadata::{Delta, Image, PartitionImage, ResourceKind, TopicImage};
-use milena_wire::model::{TopicPartition, Uuid};
+use milena_wire::model::TopicPartition;
 
 /// The delay before a log is opened again after a transient error. Each attempt repeats recovery.
 const OPEN_RETRY_DELAY: Duration = Duration::from_secs(30);
@@ -130,14 +130,11 @@ impl PartitionHost {
     }
 
     fn forget_offline(&self, (topic, _): PartitionKey, name: TopicPartition) {
-        if let Some(replica) = DeletedReplica::of(&self.image, self.opener.broker, &name, topic) {
-            let unique = Uuid::from_random((self.opener.random)());
-            return self.opener.dirs.retain_offline(replica, unique);
-        }
+        let copy = DeletedReplica::of(&self.image, self.opener.broker, &name, topic);
         let deleted = self.image.topic_by_id(&topic).is_none().then_some(topic);
         self.opener
             .dirs
-            .forget_offline(name, deleted, &*self.opener.random);
+            .forget_offline(name, deleted, copy, &*self.opener.random);
     }
 
     /// Returns this host's partitions that were deleted or reassigned to other brokers. Partitions
