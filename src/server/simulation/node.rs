@@ -23,6 +23,7 @@ use milena_config::ServerConfig;
 use milena_random::SplitMix64;
 use milena_storage::disk::Call;
 use milena_storage::disk::seeded::{Fault, SeededDisk};
+use milena_telemetry::metrics::Metrics;
 use milena_tier::ObjectStore;
 
 tokio::task_local! {
@@ -48,6 +49,8 @@ pub struct Node {
     pause: Pause,
     /// Replaces the store that the broker's configuration names.
     pub(super) object_store: Option<Arc<dyn ObjectStore>>,
+    /// The metrics of the broker that was started last.
+    pub(super) metrics: Metrics,
 }
 
 impl Node {
@@ -65,6 +68,7 @@ impl Node {
             broker_task: None,
             pause: Pause::default(),
             object_store: None,
+            metrics: Metrics::default(),
         }
     }
 
@@ -88,6 +92,7 @@ impl Node {
     pub(super) async fn launch(&mut self, config: ServerConfig) -> Startup {
         self.kill().await;
         let world = self.world();
+        self.metrics = Metrics::default();
         let environment = self.environment();
         let (started_tx, started_rx) = oneshot::channel();
         let broker_task = CURRENT_NODE.scope(self.name.clone(), async {
@@ -271,6 +276,7 @@ impl Node {
                 bytes.copy_from_slice(halves.as_flattened());
                 bytes
             }),
+            metrics: self.metrics.clone(),
             ..Environment::in_memory()
         }
     }

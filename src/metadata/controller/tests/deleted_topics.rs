@@ -177,6 +177,32 @@ fn the_election_waits_briefly_for_all_copies_and_revives_no_deleted_record() {
 }
 
 #[test]
+fn a_first_leader_in_maintenance_has_only_such_brokers_in_its_isr() {
+    let mut cluster = restored(&[1, 2, 3]);
+    for broker in [1, 2] {
+        cluster.set_maintenance(broker, true);
+    }
+    report(&mut cluster, 1, Some(10), 50);
+    report(&mut cluster, 2, Some(0), 50);
+    report(&mut cluster, 3, Some(0), 50);
+    let elected = partition(&cluster);
+    assert_eq!((elected.leader.0, &*elected.isr), (1, &*ids(&[1, 2])));
+}
+
+#[test]
+fn the_plan_of_an_election_does_not_count_an_incomplete_copy_as_in_sync() {
+    let mut cluster = restored(&[1, 2]);
+    fence(&mut cluster, 2, true);
+    report(&mut cluster, 1, None, 30);
+    let Reply::PlanElections(plans) = cluster.submit(Request::PlanElections { topic: None }) else {
+        panic!("not a reply to PlanElections");
+    };
+    let candidates = plans.partitions[0].candidates.iter();
+    let in_sync = Vec::from_iter(candidates.map(|candidate| candidate.was_in_sync));
+    assert_eq!(in_sync, [false, true, false]);
+}
+
+#[test]
 fn a_second_deletion_before_the_election_keeps_the_first_copies() {
     let mut cluster = restored(&[1, 2]);
     let first = partition(&cluster).after_restoration();

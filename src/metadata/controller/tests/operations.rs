@@ -48,7 +48,7 @@ impl Cluster {
         self.operate(Op::Start { goal, throttle })
     }
 
-    fn set_maintenance(&mut self, broker: i32, is_on: bool) {
+    pub(super) fn set_maintenance(&mut self, broker: i32, is_on: bool) {
         let broker = BrokerId(broker);
         self.operate(Op::Maintenance { broker, is_on }).unwrap();
     }

@@ -7,8 +7,8 @@ use super::health_rule::HealthCheck;
 use super::scenario::{BROKERS, Scenario, VOTERS, host, node_config, voter_config};
 use super::*;
 use milena_tier::{SeededStore, StoreFaults};
-use milena_wire::model::ErrorCode;
 use milena_wire::model::health::{Kind, Problem};
+use milena_wire::model::{ErrorCode, TopicPartition};
 
 impl Scenario {
     async fn start_with(&mut self, settings: &[(&str, &str)]) {
@@ -166,32 +166,52 @@ fn writes_that_wait_for_a_follower_in_the_isr_are_reported() {
     });
 }
 
+/// Starts a cluster with the tiered topic `cold`, and makes its store fail.
+async fn start_with_failed_store(simulation: &Simulation) -> (Scenario, SeededStore) {
+    let mut scenario = Scenario::new(simulation, "broker");
+    let store = SeededStore::new(1);
+    for id in BROKERS {
+        scenario.node(id).object_store = Some(Arc::new(store.clone()));
+    }
+    let intervals = [
+        ("milena.tier.backup.interval.ms", "5000"),
+        ("log.retention.check.interval.ms", "1000"),
+    ];
+    scenario
+        .start_with(&[tiering::BROKER_SETTINGS, &intervals].concat())
+        .await;
+    scenario
+        .broker(1)
+        .create_topic("cold", 1, &tiering::TOPIC_SETTINGS)
+        .await
+        .unwrap();
+    scenario.pass_seconds(5).await;
+    store.set_faults(StoreFaults {
+        fail_percent: 100,
+        ..StoreFaults::default()
+    });
+    scenario.assert_writable("cold").await;
+    (scenario, store)
+}
+
+#[test]
+fn the_failed_uploads_of_a_deleted_topic_are_no_longer_reported() {
+    Simulation::run(1, async |simulation| {
+        let (mut scenario, store) = start_with_failed_store(&simulation).await;
+        scenario.assert_raised(&[Kind::UploadsStalled]).await;
+        // The cache of failed reads holds such handles beyond the life of the partition.
+        let name = TopicPartition::new("cold", 0);
+        let _handles = BROKERS.map(|id| scenario.node(id).metrics.tier.partition(&name));
+        scenario.broker(1).delete_topic("cold").await.unwrap();
+        store.set_faults(StoreFaults::default());
+        scenario.assert_cleared().await;
+    });
+}
+
 #[test]
 fn a_failed_store_is_reported_and_blocks_no_restart() {
     Simulation::run(1, async |simulation| {
-        let mut scenario = Scenario::new(&simulation, "broker");
-        let store = SeededStore::new(1);
-        for id in BROKERS {
-            scenario.node(id).object_store = Some(Arc::new(store.clone()));
-        }
-        let intervals = [
-            ("milena.tier.backup.interval.ms", "5000"),
-            ("log.retention.check.interval.ms", "1000"),
-        ];
-        scenario
-            .start_with(&[tiering::BROKER_SETTINGS, &intervals].concat())
-            .await;
-        scenario
-            .broker(1)
-            .create_topic("cold", 1, &tiering::TOPIC_SETTINGS)
-            .await
-            .unwrap();
-        scenario.pass_seconds(5).await;
-        store.set_faults(StoreFaults {
-            fail_percent: 100,
-            ..StoreFaults::default()
-        });
-        scenario.assert_writable("cold").await;
+        let (scenario, store) = start_with_failed_store(&simulation).await;
         scenario
             .assert_raised(&[Kind::ObjectStore, Kind::UploadsStalled, Kind::BackupStalled])
             .await;

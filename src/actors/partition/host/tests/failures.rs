@@ -47,6 +47,20 @@ async fn a_failed_flush_rejects_writes_and_keeps_committed_records_readable() {
 }
 
 #[actix::test]
+async fn delete_records_is_not_acknowledged_without_its_checkpoint() {
+    tokio::time::pause();
+    let disk = faulty();
+    let fixture = Fixture::start(Arc::new(disk.clone()), &topic("t", 1, &[])).await;
+    for value in ["a", "b", "c"] {
+        fixture.write(1, value).await.unwrap();
+    }
+    fixture.delete_records(1, 1).await.unwrap().unwrap();
+    disk.fail_after(Call::Sync, 0);
+    let reply = fixture.delete_records(1, 2).await;
+    assert!(reply.is_none(), "{reply:?}");
+}
+
+#[actix::test]
 async fn writes_are_rejected_on_a_full_disk_and_resume_with_space() {
     tokio::time::pause();
     let disk = faulty();
