@@ -18,6 +18,7 @@ mod tests;
 
 use crate::format::{Budget, Check, Dependency, Format, Incompatibility, SchemaError, Validation};
 use crate::payload::{self, Output};
+use crate::typed::{Nesting, Shape, Tape};
 use model::Model;
 use printer::Form;
 
@@ -33,6 +34,29 @@ impl AvroSchema {
 
     pub(crate) fn decode(&self, payload: &[u8], out: &mut Output) -> payload::Result<()> {
         decoder::decode(&self.0, payload, out)
+    }
+
+    pub(crate) fn shape(&self) -> payload::Result<Shape> {
+        decoder::typed::shape(&self.0, &self.0.root, &mut Nesting::new())
+    }
+
+    pub(crate) fn decode_typed(
+        &self,
+        shape: &Shape,
+        payload: &[u8],
+        tape: &mut Tape,
+    ) -> payload::Result<()> {
+        decoder::typed::decode(&self.0, shape, payload, tape)
+    }
+
+    /// Converts the first value in a block of a container file to JSON, and removes it from `input`.
+    pub fn read_value(&self, input: &mut &[u8]) -> payload::Result<String> {
+        decoder::decode_next(&self.0, input)
+    }
+
+    /// Appends a value that is given as JSON to a block of a container file.
+    pub fn write_value(&self, json: &str, out: &mut Vec<u8>) -> payload::Result<()> {
+        self.encode(json, &Budget::default(), out)
     }
 
     pub(crate) fn encode(

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 pub use self::copy::{Contents, Copied};
-pub use self::decoder::{CodecCache, Decoded, Decoder, Editable};
+pub use self::decoder::{CodecCache, Decoded, Decoder, Editable, Typed};
 pub use self::encoder::Encoder;
 pub use self::submission::Verdict;
 use crate::error::{ApiError, Code};

@@ -5,6 +5,8 @@
 #[cfg(test)]
 mod tests;
 
+use std::rc::Rc;
+
 use crate::avro::AvroSchema;
 use crate::format::{Budget, Dependency, SchemaError, Validation};
 use crate::json::{Json, elements};
@@ -12,7 +14,10 @@ use crate::json_schema::Validator;
 use crate::payload::{Output, PayloadError, Result, mismatch, utf8};
 use crate::protobuf::ProtobufSchema;
 use crate::schema::{Definition, Parsed};
+use crate::typed::{Shape, Shapes, Tape};
 
+/// The name of the shape of a schema that has only one.
+const ROOT: &str = "root";
 /// The work for one record.
 const STEPS_MAX: usize = 5_000_000;
 /// The memory of a parsed schema: at least, for each byte of its text, and for each JSON element.
@@ -24,6 +29,7 @@ const BYTES_PER_ELEMENT: usize = 128;
 pub(crate) struct Codec {
     schema: Compiled,
     bytes: usize,
+    shapes: Shapes,
 }
 
 enum Compiled {
@@ -55,7 +61,11 @@ impl Codec {
                 Compiled::Protobuf(schema)
             }
         };
-        Ok(Codec { schema, bytes })
+        Ok(Codec {
+            schema,
+            bytes,
+            shapes: Shapes::default(),
+        })
     }
 
     /// Returns an estimate of its memory, which grows as records need patterns.
@@ -82,6 +92,26 @@ impl Codec {
             }
         }
         Ok(output.into_text())
+    }
+
+    /// Appends the typed value to `tape`, and returns its shape.
+    pub(crate) fn decode_typed(
+        &self,
+        header: Option<&[u8]>,
+        payload: &[u8],
+        tape: &mut Tape,
+    ) -> Result<Rc<Shape>> {
+        match &self.schema {
+            Compiled::Protobuf(schema) => schema.decode_typed(header, payload, &self.shapes, tape),
+            Compiled::Avro(schema) => {
+                let shape = self.shapes.get(ROOT, || schema.shape())?;
+                schema.decode_typed(&shape, payload, tape).map(|()| shape)
+            }
+            Compiled::Json(validator) => {
+                let shape = self.shapes.get(ROOT, || validator.shape())?;
+                tape.append_json(utf8(payload)?, &shape).map(|()| shape)
+            }
+        }
     }
 
     /// Returns the name of a Protobuf record's message.

@@ -16,6 +16,7 @@ mod problem;
 mod references;
 mod report;
 mod rules;
+mod shape;
 mod solver;
 #[cfg(test)]
 mod tests;

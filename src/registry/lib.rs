@@ -22,6 +22,7 @@ mod records;
 mod schema;
 mod state;
 mod subject;
+pub mod typed;
 
 pub use self::api::{Action, Environment, Plan, Request};
 pub use self::error::{ApiError, Code};

@@ -117,6 +117,10 @@ impl Output {
         self.text
     }
 
+    pub(crate) fn take_text(&mut self) -> String {
+        std::mem::take(&mut self.text)
+    }
+
     pub(crate) fn write(&mut self, json: impl Display) -> Result<()> {
         write!(self, "{json}").map_err(|_| TOO_LARGE)
     }

@@ -4,6 +4,8 @@
 //! that `logical` values are readable. Invariant: `encoder` turns it into the same value again, or
 //! rejects it.
 
+pub(super) mod typed;
+
 use super::logical::{self, Time};
 use super::model::{Body, Definition, Model, Primitive, Properties, Type, needs_branch_name};
 use crate::json::Quoted;
@@ -16,10 +18,20 @@ pub(super) fn decode(model: &Model, input: &[u8], out: &mut Output) -> Result<()
         return decoder.bytes(input, properties);
     }
     decoder.value(&model.root, 0)?;
-    match decoder.input.len() {
-        0 => Ok(()),
-        rest => Err(mismatch(format_args!("{rest} bytes follow the value"))),
-    }
+    decoder.finish()
+}
+
+/// Converts the first of several values, and removes it from `input`.
+pub(super) fn decode_next(model: &Model, input: &mut &[u8]) -> Result<String> {
+    let mut out = Output::for_payload(input);
+    let mut decoder = Decoder {
+        model,
+        input,
+        out: &mut out,
+    };
+    decoder.value(&model.root, 0)?;
+    *input = &input[input.len() - decoder.input.len()..];
+    Ok(out.into_text())
 }
 
 struct Decoder<'a> {
@@ -29,6 +41,28 @@ struct Decoder<'a> {
 }
 
 impl<'a> Decoder<'a> {
+    fn finish(&self) -> Result<()> {
+        match self.input.len() {
+            0 => Ok(()),
+            rest => Err(mismatch(format_args!("{rest} bytes follow the value"))),
+        }
+    }
+
+    fn boolean(&mut self) -> Result<bool> {
+        match self.array()? {
+            [byte @ (0 | 1)] => Ok(byte == 1),
+            [byte] => Err(mismatch(format_args!("{byte} is not a boolean"))),
+        }
+    }
+
+    fn integer(&mut self, primitive: Primitive) -> Result<i64> {
+        let number = read_zigzag(&mut self.input)?;
+        if primitive == Primitive::Int && i32::try_from(number).is_err() {
+            return Err(mismatch(format_args!("{number} is not an int")));
+        }
+        Ok(number)
+    }
+
     fn take(&mut self, length: i64) -> Result<&'a [u8]> {
         usize::try_from(length)
             .ok()
@@ -89,11 +123,16 @@ impl<'a> Decoder<'a> {
         item: impl Fn(&mut Self, usize) -> Result<()>,
     ) -> Result<()> {
         self.out.write(open)?;
+        self.each_item(item)?;
+        self.out.write(close)
+    }
+
+    fn each_item(&mut self, mut item: impl FnMut(&mut Self, usize) -> Result<()>) -> Result<()> {
         let mut index = 0;
         loop {
             let count = read_zigzag(&mut self.input)?;
             if count == 0 {
-                return self.out.write(close);
+                return Ok(());
             }
             // A negative count is followed by the size of the block.
             if count < 0 {
@@ -131,15 +170,9 @@ impl<'a> Decoder<'a> {
     fn primitive(&mut self, primitive: Primitive, properties: &Properties) -> Result<()> {
         match primitive {
             Primitive::Null => self.out.write("null"),
-            Primitive::Boolean => match self.array()? {
-                [byte @ (0 | 1)] => self.out.write(byte == 1),
-                [byte] => Err(mismatch(format_args!("{byte} is not a boolean"))),
-            },
+            Primitive::Boolean => self.boolean().and_then(|value| self.out.write(value)),
             Primitive::Int | Primitive::Long => {
-                let number = read_zigzag(&mut self.input)?;
-                if primitive == Primitive::Int && i32::try_from(number).is_err() {
-                    return Err(mismatch(format_args!("{number} is not an int")));
-                }
+                let number = self.integer(primitive)?;
                 match Time::of(primitive, properties).and_then(|it| it.print(number)) {
                     Some(time) => self.out.write(Quoted(&time)),
                     None => self.out.write(number),

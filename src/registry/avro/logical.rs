@@ -6,6 +6,7 @@ use chrono::{DateTime, Datelike as _, NaiveDate, NaiveDateTime, NaiveTime};
 use super::model::{Primitive, Properties};
 use crate::decimal::Decimal;
 use crate::records::format_guid;
+use crate::typed::Shape;
 
 /// The attributes are searched for each value, so only this many count.
 const PROPERTIES_MAX: usize = 32;
@@ -72,6 +73,24 @@ impl Time {
             _ => return None,
         };
         Some(Time { scale, unit })
+    }
+
+    pub(super) fn shape(self) -> Shape {
+        match self.scale {
+            Scale::Date => Shape::Date,
+            Scale::Instant => Shape::Instant,
+            Scale::Local => Shape::LocalTime,
+            Scale::TimeOfDay => Shape::Long,
+        }
+    }
+
+    /// Converts a number to days or microseconds. Returns `None` if those overflow.
+    pub(super) fn typed(self, number: i64) -> Option<i64> {
+        match self.unit {
+            1 => Some(number.div_euclid(1_000)),
+            1_000_000 => number.checked_mul(1_000),
+            _ => Some(number),
+        }
     }
 
     /// Returns `None` outside the day, or outside the years 1 to 9999 that all libraries can read.

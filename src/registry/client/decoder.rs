@@ -10,10 +10,11 @@ use std::sync::Arc;
 use serde_json::Value;
 
 use super::schemas::Resolved;
-use super::{Client, Result, Schema, SchemaType, Transport, optional, path, windows};
+use super::{Client, PayloadError, Result, Schema, SchemaType, Transport, optional, path, windows};
 use crate::codec::Codec;
 use crate::schema::Digest;
 use crate::subject;
+use crate::typed::{Shape, Tape};
 use milena_wire::record::ConsumerRecord;
 use milena_wire::record::schema_id::{Part, SchemaId};
 
@@ -74,6 +75,15 @@ pub struct Decoded {
     pub json: std::result::Result<String, String>,
 }
 
+/// A value that has a schema id, and whose tokens are on a tape.
+pub struct Typed<'a> {
+    pub id: SchemaId,
+    /// Its shape, or the reason why it cannot be decoded.
+    pub shape: std::result::Result<Rc<Shape>, String>,
+    /// Its text, if it has a JSON Schema.
+    pub json: Option<&'a [u8]>,
+}
+
 /// A decoded key or value, with the arguments of [`Client::encoder`] for it.
 pub struct Editable {
     pub json: String,
@@ -93,6 +103,9 @@ pub struct Decoder<T> {
     lookups: RefCell<BTreeMap<Key, Lookup<Digest>>>,
     /// The topics whose keys of 8 bytes are numbers, many of which begin like a schema id.
     numeric_keys: RefCell<BTreeSet<Arc<str>>>,
+    /// Whether a schema that is denied, or whose lookup fails for now, is an error instead of the reason
+    /// why a record cannot be decoded.
+    pub is_strict: bool,
 }
 
 impl<T: Transport> Client<T> {
@@ -131,6 +144,7 @@ impl<T: Transport> Decoder<T> {
             codecs,
             lookups: RefCell::default(),
             numeric_keys: RefCell::default(),
+            is_strict: false,
         }
     }
 
@@ -173,16 +187,44 @@ impl<T: Transport> Decoder<T> {
         if codec.bytes() > bytes {
             self.codecs.evict(2);
         }
-        let json = json.map_err(|error| {
-            format!(
-                "it cannot be read with schema {id} ({}): {error}",
-                kind.name()
-            )
-        });
+        let json = json.map_err(|error| unreadable(id, kind, &error));
         Ok(Some(Decoded {
             id,
             kind: Some(kind),
             json,
+        }))
+    }
+
+    /// Appends a record's value to `tape`. Returns `None` if it has no schema id.
+    ///
+    /// # Errors
+    /// Those of [`Self::decode`].
+    pub async fn decode_typed<'a>(
+        &self,
+        record: &'a ConsumerRecord,
+        tape: &mut Tape,
+    ) -> Result<Option<Typed<'a>>> {
+        let header = record
+            .header(Part::Value.id_header())
+            .map(|header| &**header);
+        let data = record.value.as_deref();
+        let Some((data, (id, rest))) =
+            data.and_then(|data| Some((data, SchemaId::split(header, data)?)))
+        else {
+            return Ok(None);
+        };
+        let (header, payload) = header.map_or((None, rest), |_| (Some(rest), data));
+        let lookup = self
+            .codec((id, Part::Value, Arc::clone(&record.topic)), false)
+            .await?;
+        Ok(lookup.map(|lookup| Typed {
+            id,
+            json: matches!(lookup, Ok((SchemaType::Json, _))).then_some(payload),
+            shape: lookup.and_then(|(kind, codec)| {
+                codec
+                    .decode_typed(header, payload, tape)
+                    .map_err(|error| unreadable(id, kind, &error))
+            }),
         }))
     }
 
@@ -239,6 +281,11 @@ impl<T: Transport> Decoder<T> {
                     return Ok(None);
                 }
                 Err(error) if matches!(error.status(), None | Some(401)) => return Err(error),
+                Err(error)
+                    if self.is_strict && !matches!(error.status(), Some(400 | 404 | 422)) =>
+                {
+                    return Err(error);
+                }
                 result => result.map_err(|error| format!("schema {id} is not available: {error}")),
             };
             let mut lookups = self.lookups.borrow_mut();
@@ -282,4 +329,11 @@ impl<T: Transport> Decoder<T> {
         }
         Ok((kind, resolved.digest))
     }
+}
+
+fn unreadable(id: SchemaId, kind: SchemaType, error: &PayloadError) -> String {
+    format!(
+        "it cannot be read with schema {id} ({}): {error}",
+        kind.name()
+    )
 }

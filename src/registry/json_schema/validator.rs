@@ -14,6 +14,7 @@ use super::{formats, parse_document};
 use crate::format::{Budget, Dependency, SchemaError, Validation};
 use crate::json::Json;
 use crate::payload::{PayloadError, Result, deeper, mismatch};
+use crate::typed::{Nesting, Shape};
 
 /// The work for the patterns of one record, which is charged for their worst case.
 const PATTERN_STEPS_MAX: usize = 40_000_000;
@@ -49,6 +50,19 @@ impl Validator {
 
     pub(crate) fn pattern_bytes(&self) -> usize {
         self.patterns.borrow().bytes()
+    }
+
+    pub(crate) fn shape(&self) -> Result<Shape> {
+        let budget = Budget::default();
+        let mut resolver = Resolver::new(
+            &self.root,
+            &self.dependencies,
+            self.default_draft,
+            Validation::Stored,
+            &budget,
+        )?;
+        let root = resolver.root();
+        super::shape::shape(&mut resolver, root, &mut Nesting::new())
     }
 
     pub(crate) fn check(&self, value: &Json, budget: &Budget) -> Result<()> {

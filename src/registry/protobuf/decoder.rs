@@ -4,6 +4,8 @@
 //! Confluent's decimals as numbers, and the fields that have their implicit default. The library's decoder is used only for times and
 //! field masks: its tree can take 200 times the input, and nested `Any` escapes its depth limit.
 
+pub(super) mod typed;
+
 use std::collections::BTreeMap;
 
 use base64::display::Base64Display;
@@ -287,24 +289,19 @@ impl Decoder<'_> {
     /// Several occurrences of a message are merged. Of other values, the last one counts.
     fn singular(&mut self, kind: &Kind, values: &[Payload<'_>], depth: usize) -> Result<()> {
         if let (Kind::Message(message), [_, _, ..]) = (kind, values) {
-            let merged = values
-                .iter()
-                .map(delimited)
-                .collect::<Result<Vec<_>>>()?
-                .concat();
-            self.budget.spend(merged.len() / 2)?;
-            return self.message(message, &merged, depth);
+            return self.message(message, &self.merge(values)?, depth);
         }
-        let zero = || Payload::read(kind.wire_type() as u64, &mut [0; 8].as_slice());
-        self.value(
-            kind,
-            values
-                .last()
-                .copied()
-                .or_else(zero)
-                .ok_or_else(wrong_type)?,
-            depth,
-        )
+        self.value(kind, last_or_zero(kind, values)?, depth)
+    }
+
+    fn merge(&self, values: &[Payload<'_>]) -> Result<Vec<u8>> {
+        let merged = values
+            .iter()
+            .map(delimited)
+            .collect::<Result<Vec<_>>>()?
+            .concat();
+        self.budget.spend(merged.len() / 2)?;
+        Ok(merged)
     }
 
     fn value(&mut self, kind: &Kind, payload: Payload<'_>, depth: usize) -> Result<()> {
@@ -315,6 +312,11 @@ impl Decoder<'_> {
             _ => scalar(kind, payload, self.out),
         }
     }
+}
+
+fn last_or_zero<'a>(kind: &Kind, values: &[Payload<'a>]) -> Result<Payload<'a>> {
+    let zero = || Payload::read(kind.wire_type() as u64, &mut [0; 8].as_slice());
+    values.last().copied().or_else(zero).ok_or_else(wrong_type)
 }
 
 fn delimited<'a>(payload: &Payload<'a>) -> Result<&'a [u8]> {

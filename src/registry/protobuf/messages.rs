@@ -1,9 +1,12 @@
 //! Decodes and encodes records, whose id is followed by the indexes of their message in the file.
 
+use std::rc::Rc;
+
 use prost_reflect::MessageDescriptor;
 
 use super::{ProtobufSchema, decoder, encoder, indexes};
 use crate::payload::{Output, Result, mismatch};
+use crate::typed::{Nesting, Shape, Shapes, Tape};
 
 /// The memory of a declaration in the pool, besides its names.
 const DECLARATION_BYTES: usize = 1_000;
@@ -65,6 +68,39 @@ impl ProtobufSchema {
         messages
     }
 
+    /// Returns the messages that a record's indexes can mean, and its data after them.
+    fn candidates<'a>(
+        &self,
+        header: Option<&'a [u8]>,
+        payload: &'a [u8],
+    ) -> (Vec<MessageDescriptor>, &'a [u8]) {
+        let mut rest = header.unwrap_or(payload);
+        let messages =
+            indexes::read(&mut rest).map_or_else(Vec::new, |indexes| self.messages_at(&indexes));
+        (messages, if header.is_some() { payload } else { rest })
+    }
+
+    /// Appends a record to `tape`, and returns the shape of its message.
+    pub(crate) fn decode_typed(
+        &self,
+        header: Option<&[u8]>,
+        payload: &[u8],
+        shapes: &Shapes,
+        tape: &mut Tape,
+    ) -> Result<Rc<Shape>> {
+        let (mut messages, data) = self.candidates(header, payload);
+        let data = if messages.is_empty() { payload } else { data };
+        let message = match messages.pop() {
+            Some(only) if messages.is_empty() => only,
+            _ => self.decode(header, payload, &mut Output::for_payload(payload))?,
+        };
+        let shape = shapes.get(message.full_name(), || {
+            decoder::typed::shape(&message, &mut Nesting::new())
+        })?;
+        decoder::typed::decode(&message, &shape, data, tape)?;
+        Ok(shape)
+    }
+
     /// Returns the record's message.
     pub(crate) fn decode(
         &self,
@@ -72,10 +108,7 @@ impl ProtobufSchema {
         payload: &[u8],
         out: &mut Output,
     ) -> Result<MessageDescriptor> {
-        let mut rest = header.unwrap_or(payload);
-        let mut messages =
-            indexes::read(&mut rest).map_or_else(Vec::new, |it| self.messages_at(&it));
-        let data = if header.is_some() { payload } else { rest };
+        let (mut messages, data) = self.candidates(header, payload);
         if messages.is_empty() {
             // KafkaJS writes no indexes.
             let first = self.message_named(None)?;
