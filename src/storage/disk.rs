@@ -170,6 +170,16 @@ pub trait Disk: Send + Sync + fmt::Debug {
     /// Renames a file or directory, replacing any file at `to`.
     fn rename(&self, from: &Path, to: &Path) -> Result<(), StorageError>;
 
+    /// Renames a file unless `to` exists, and returns whether it did. The default is not atomic, which
+    /// suffices for a disk that only one process uses.
+    #[doc(hidden)]
+    fn rename_if_absent(&self, from: &Path, to: &Path) -> Result<bool, StorageError> {
+        if self.exists(to)? {
+            return Ok(false);
+        }
+        self.rename(from, to).map(|()| true)
+    }
+
     /// Gives a file that is no longer written a second name, and flushes its content. The default
     /// copies the file.
     fn link(&self, from: &Path, to: &Path) -> Result<(), StorageError> {

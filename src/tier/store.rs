@@ -53,6 +53,14 @@ pub trait ObjectStore: Send + Sync + fmt::Debug {
     /// Writes an object atomically and durably.
     fn put<'a>(&'a self, key: &'a str, bytes: Bytes) -> StoreFuture<'a, ()>;
 
+    /// Like [`Self::put`], but returns `false` if the object exists. Some servers overwrite it anyway.
+    fn put_if_absent<'a>(&'a self, _key: &'a str, _bytes: Bytes) -> StoreFuture<'a, bool> {
+        Box::pin(std::future::ready(Err(TierError::Unavailable {
+            store: self.location().to_owned(),
+            detail: "it has no conditional writes".to_owned(),
+        })))
+    }
+
     /// Reads an object or a range of it. The result is shorter than the range if the object is.
     fn get<'a>(&'a self, key: &'a str, range: Option<Range<u64>>) -> StoreFuture<'a, Bytes>;
 

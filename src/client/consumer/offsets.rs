@@ -38,6 +38,38 @@ impl Consumer {
         self.start(std::slice::from_ref(partition), start).await
     }
 
+    /// Like [`seek`](Consumer::seek), with the leader epoch of the previous record. The consumer then
+    /// detects a truncation of the log before `offset`.
+    ///
+    /// # Errors
+    /// The same as for [`seek`](Consumer::seek).
+    #[doc(hidden)]
+    pub async fn seek_with_epoch(
+        &self,
+        partition: &TopicPartition,
+        offset: Offset,
+        leader_epoch: LeaderEpoch,
+    ) -> Result<(), ClientError> {
+        let start = Start::At(Position {
+            offset,
+            leader_epoch,
+        });
+        self.start(std::slice::from_ref(partition), start).await
+    }
+
+    /// Returns the arguments of [`seek_with_epoch`](Consumer::seek_with_epoch) that continue after the
+    /// records returned so far. A partition without a position yet is omitted.
+    ///
+    /// # Errors
+    /// Returns [`ClientError::Closed`] if the consumer is closed.
+    #[doc(hidden)]
+    pub async fn positions(
+        &self,
+    ) -> Result<BTreeMap<TopicPartition, (Offset, LeaderEpoch)>, ClientError> {
+        self.execute(|actor, _, reply| drop(reply.send(Ok(actor.positions()))))
+            .await
+    }
+
     /// Seeks to the log start offset of each partition.
     ///
     /// # Errors

@@ -187,6 +187,16 @@ impl Disk for SystemDisk {
         with_context("rename", from, fs::rename(from, to))
     }
 
+    fn rename_if_absent(&self, from: &Path, to: &Path) -> Result<bool, StorageError> {
+        match fs::hard_link(from, to) {
+            Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => Ok(false),
+            linked => {
+                with_context("link", to, linked)?;
+                self.remove_file_if_present(from).map(|()| true)
+            }
+        }
+    }
+
     fn link(&self, from: &Path, to: &Path) -> Result<(), StorageError> {
         match fs::hard_link(from, to) {
             Ok(()) => self.open(to, OpenMode::Write)?.sync_data(),

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use object_store::path::Path;
-use object_store::{GetOptions, GetRange, PutOptions};
+use object_store::{GetOptions, GetRange, PutMode, PutOptions};
 use tokio::sync::oneshot;
 
 use milena_net::Network;
@@ -139,6 +139,21 @@ impl ObjectStore for CloudStore {
             let options = PutOptions::default();
             client.put_opts(&path, bytes.into(), options).await?;
             Ok(())
+        };
+        Box::pin(self.run(key, Box::pin(request)))
+    }
+
+    fn put_if_absent<'a>(&'a self, key: &'a str, bytes: Bytes) -> StoreFuture<'a, bool> {
+        let client = Arc::clone(&self.client);
+        let path = self.path(key);
+        let request = async move {
+            match client
+                .put_opts(&path, bytes.into(), PutMode::Create.into())
+                .await
+            {
+                Err(object_store::Error::AlreadyExists { .. }) => Ok(false),
+                result => result.map(|_| true),
+            }
         };
         Box::pin(self.run(key, Box::pin(request)))
     }

@@ -76,6 +76,11 @@ impl ObjectStore for DirectoryStore {
         self.run(move |files| files.write(&path, &bytes))
     }
 
+    fn put_if_absent<'a>(&'a self, key: &'a str, bytes: Bytes) -> StoreFuture<'a, bool> {
+        let path = self.files.root.join(key);
+        self.run(move |files| files.create(&path, &bytes))
+    }
+
     fn get<'a>(&'a self, key: &'a str, range: Option<Range<u64>>) -> StoreFuture<'a, Bytes> {
         let path = self.files.root.join(key);
         self.run(move |files| files.read(&path, range.unwrap_or(0..u64::MAX)))
@@ -131,6 +136,17 @@ impl Files {
             .skip(1)
             .take_while(|ancestor| ancestor.starts_with(&self.root))
             .try_for_each(|ancestor| self.disk.sync_dir(ancestor))
+    }
+
+    fn create(&self, path: &Path, bytes: &[u8]) -> Result<bool, StorageError> {
+        // Concurrent writers must not share the temporary file.
+        let checksum = crc_fast::checksum(crc_fast::CrcAlgorithm::Crc64Nvme, bytes);
+        let temporary = path.with_file_name(format!(".{checksum:016x}-{}", std::process::id()));
+        self.write(&temporary, bytes)?;
+        let is_created = self.disk.rename_if_absent(&temporary, path)?;
+        self.disk.remove_file_if_present(&temporary)?;
+        self.disk.sync_dir(path.parent().unwrap_or(&self.root))?;
+        Ok(is_created)
     }
 
     fn read(&self, path: &Path, range: Range<u64>) -> Result<Bytes, StorageError> {

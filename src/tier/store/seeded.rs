@@ -193,7 +193,7 @@ impl State {
                 let is_unchanged = self.objects.get(&key).is_none_or(|old| *old == bytes)
                     || self.undamaged.get(&key) == Some(&bytes);
                 assert!(
-                    is_unchanged || key.starts_with(WRITERS),
+                    is_unchanged || key.starts_with(WRITERS) || key.ends_with("/version-hint.text"),
                     "{key} is overwritten"
                 );
                 self.objects.insert(key, bytes);
@@ -231,6 +231,15 @@ impl ObjectStore for SeededStore {
 
     fn put<'a>(&'a self, key: &'a str, bytes: Bytes) -> StoreFuture<'a, ()> {
         self.request(move |state| state.mutate(Mutation::Put(key.to_owned(), bytes)))
+    }
+
+    fn put_if_absent<'a>(&'a self, key: &'a str, bytes: Bytes) -> StoreFuture<'a, bool> {
+        self.request(move |state| {
+            let is_absent = !state.objects.contains_key(key);
+            state.objects.entry(key.to_owned()).or_insert(bytes);
+            // A transport that repeats the request finds the object of its first attempt.
+            Ok(is_absent && !state.happens(state.faults.repeat_percent))
+        })
     }
 
     fn get<'a>(&'a self, key: &'a str, range: Option<Range<u64>>) -> StoreFuture<'a, Bytes> {

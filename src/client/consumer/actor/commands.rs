@@ -77,6 +77,16 @@ impl ConsumerActor {
         Ok(())
     }
 
+    pub(in crate::consumer) fn positions(
+        &self,
+    ) -> std::collections::BTreeMap<TopicPartition, (Offset, milena_wire::model::LeaderEpoch)> {
+        let positions = self.partitions.names().filter_map(|partition| {
+            let taken = self.partitions.progress_of(partition)?.taken();
+            Some((partition.clone(), (taken.offset, taken.leader_epoch)))
+        });
+        positions.collect()
+    }
+
     /// Replies with the position of `partition` as soon as it is known.
     pub(in crate::consumer) fn position(
         &mut self,
