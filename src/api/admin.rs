@@ -23,6 +23,7 @@ pub(crate) mod list_partition_reassignments;
 pub(crate) mod mirrors;
 pub(crate) mod operations;
 pub(crate) mod raft_voters;
+mod table_keys;
 #[cfg(test)]
 mod tests;
 pub(crate) mod unregister_broker;

@@ -16,13 +16,14 @@ use crate::connection::IN_PROCESS;
 use milena_metadata::Image;
 use milena_security::authorizer::Rule;
 use milena_security::identity::Groups;
-use milena_security::{Action, Authorizer, Principal, StandardAuthorizer};
+use milena_security::{AclOperation, Action, Authorizer, Principal, StandardAuthorizer};
 use milena_telemetry::warnings::RateLimitedWarnings;
 
 const LOGGER: &str = module_path!();
 
 /// The type and name of the principal with which mirrors write to their own cluster.
 const MIRROR: (&str, &str) = ("Milena", "mirror");
+const TABLES: (&str, &str) = ("Milena", "tables");
 
 /// Returns the principal of mirrors. It may do everything, but only through in-process connections.
 pub fn mirror_principal() -> Principal {
@@ -34,6 +35,24 @@ pub fn mirror_principal() -> Principal {
 
 pub(crate) fn is_mirror(principal: &Principal, host: &str) -> bool {
     (&*principal.kind, &*principal.name) == MIRROR && host == IN_PROCESS
+}
+
+/// Returns the principal that writes Iceberg tables. It may read every topic and schema, but only
+/// through in-process connections.
+pub fn tables_principal() -> Principal {
+    Principal {
+        kind: TABLES.0.into(),
+        name: TABLES.1.into(),
+    }
+}
+
+fn is_read_for_tables(action: &Action<'_>) -> bool {
+    (&*action.principal.kind, &*action.principal.name) == TABLES
+        && action.host == IN_PROCESS
+        && matches!(
+            action.operation,
+            AclOperation::Read | AclOperation::Describe
+        )
 }
 
 /// Makes and logs authorization decisions.
@@ -117,7 +136,9 @@ impl Authorization {
         logging: DenialLogging,
     ) -> bool {
         let (allowed, rule) = match &self.backend {
-            _ if is_mirror(action.principal, action.host) => (true, Rule::SuperUser),
+            _ if is_mirror(action.principal, action.host) || is_read_for_tables(action) => {
+                (true, Rule::SuperUser)
+            }
             Backend::Acls(authorizer, image) => {
                 let security = &image.load().security;
                 let groups = [groups, security.members.groups_of(action.principal)];

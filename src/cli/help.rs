@@ -8,7 +8,7 @@ use clap::Command;
 #[rustfmt::skip]
 const GROUPS: &[(&str, &str)] = &[
     ("Run brokers", "serve cluster config storage"),
-    ("Topics and records", "topics produce consume share-consume redrive schemas offsets delete-records"),
+    ("Topics and records", "topics produce consume share-consume redrive schemas tables offsets delete-records"),
     ("Groups and transactions", "groups share-groups streams-groups transactions"),
     ("Configuration and security", "configs acls delegation-tokens client-metrics"),
     ("Operate a cluster", "brokers balance replicate reassign elect-leaders mirrors quorum features"),

@@ -65,6 +65,7 @@ mod storage;
 mod storage_info;
 mod strays;
 mod table;
+mod tables;
 mod terminal;
 mod topics;
 mod transactions;
@@ -144,6 +145,8 @@ enum Command {
     ShareConsume(Box<share_consume::ShareConsumeArguments>),
     /// Send the letters of a dead-letter topic back to their topics, each exactly once.
     Redrive(Box<redrive::RedriveArguments>),
+    /// Copy topics to Apache Iceberg tables, and compare them.
+    Tables(Box<tables::TablesArguments>),
     /// List, compare, check, register and copy the schemas of a schema registry.
     Schemas(Box<schemas::SchemasArguments>),
     /// Balance replicas, bytes and leaders over the brokers and racks, with few moves.
@@ -393,6 +396,7 @@ fn run(arguments: Arguments) -> ExitCode {
         Some(Command::Consume(arguments)) => consume::run(*arguments),
         Some(Command::ShareConsume(arguments)) => share_consume::run(&arguments),
         Some(Command::Redrive(arguments)) => redrive::run(&arguments),
+        Some(Command::Tables(arguments)) => tables::run(&arguments),
         Some(Command::Schemas(arguments)) => schemas::run(&arguments),
         Some(Command::Balance(arguments)) => balance::run(&arguments),
         Some(Command::Mirrors(arguments)) => mirrors::run(&arguments),

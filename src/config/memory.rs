@@ -30,6 +30,7 @@ const SHARES: &[(KeyName, u64)] = &[
     (key!("fetch.max.bytes"), 16),
     (key!("replica.fetch.response.max.bytes"), 64),
     (key!("milena.mirror.memory.bytes"), 16),
+    (key!("milena.tables.memory.bytes"), 8),
     (key!(RECORD), 16),
     (key!("offsets.load.buffer.size"), 128),
     (key!("transaction.state.log.load.buffer.size"), 128),
@@ -148,6 +149,7 @@ mod tests {
             milena.unflushed.bytes.max=4194304
             replica.fetch.response.max.bytes=2097152
             milena.mirror.memory.bytes=8388608
+            milena.tables.memory.bytes=16777216
             max.decompressed.message.bytes=8388608
             offsets.load.buffer.size=1048576
             transaction.state.log.load.buffer.size=1048576

@@ -1,6 +1,6 @@
 //! Reads and validates the settings of the object store for tiered storage.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::error::ConfigError;
 use super::log_dirs::LogDirsConfig;
@@ -9,6 +9,7 @@ use milena_settings::key;
 use milena_tier::StoreConfig;
 
 const ENABLE: &str = "remote.log.storage.system.enable";
+const WAREHOUSE: &str = "milena.tables.warehouse";
 
 pub(super) fn read(values: &StaticValues) -> Result<Option<StoreConfig>, ConfigError> {
     if !values.boolean(key!(ENABLE))? {
@@ -19,24 +20,36 @@ pub(super) fn read(values: &StaticValues) -> Result<Option<StoreConfig>, ConfigE
         .map_err(|error| ConfigError::combination(format!("{ENABLE}=true, but {error}")))
 }
 
-/// Rejects invalid store settings, and a store directory that overlaps a log directory.
+/// Rejects invalid store settings, and a store or a warehouse that overlaps a log directory.
 pub(super) fn validate(values: &StaticValues, log_dirs: &LogDirsConfig) -> Result<(), ConfigError> {
-    let root = match read(values)? {
-        Some(StoreConfig::Directory(root)) => root,
-        Some(StoreConfig::Cloud(cloud)) => {
-            return cloud
-                .check(&|name| std::env::var(name).ok())
-                .map_err(|error| ConfigError::combination(error.to_string()));
+    if let Some(warehouse) = values
+        .text(WAREHOUSE)
+        .filter(|text| !text.trim().is_empty())
+    {
+        let path = warehouse.trim().trim_start_matches("file://");
+        if !path.contains("://") {
+            check_separate(WAREHOUSE, path.into(), log_dirs)?;
         }
-        None => return Ok(()),
-    };
+    }
+    match read(values)? {
+        Some(StoreConfig::Directory(root)) => {
+            check_separate("milena.tier.directory", root, log_dirs)
+        }
+        Some(StoreConfig::Cloud(cloud)) => cloud
+            .check(&|name| std::env::var(name).ok())
+            .map_err(|error| ConfigError::combination(error.to_string())),
+        None => Ok(()),
+    }
+}
+
+fn check_separate(key: &str, root: PathBuf, log_dirs: &LogDirsConfig) -> Result<(), ConfigError> {
     let root = std::path::absolute(&root).unwrap_or(root);
     let overlaps = |other: &Path| root.starts_with(other) || other.starts_with(&root);
     let mut directories = log_dirs.absolute();
     directories.push(log_dirs.absolute_metadata());
     match directories.iter().find(|directory| overlaps(directory)) {
         Some(directory) => Err(ConfigError::combination(format!(
-            "milena.tier.directory overlaps the log directory {}; choose a separate directory",
+            "{key} overlaps the log directory {}; choose a separate directory",
             directory.display()
         ))),
         None => Ok(()),

@@ -16,6 +16,7 @@ use milena_security::identity::{Groups, Identity};
 use milena_security::principal::Principal;
 use milena_security::sasl::openid::Attempt;
 use milena_telemetry::audit::AuditLog;
+use milena_telemetry::table_metrics::TableStatus;
 use milena_wire::model::health::ClusterHealth;
 use milena_wire::model::{BrokerId, Timestamp, TopicPartition};
 
@@ -80,6 +81,12 @@ pub trait Host {
 
     /// Returns the name of the mirror that keeps a topic read-only, if one does.
     fn mirror_of(&self, _topic: &str) -> Option<String> {
+        None
+    }
+
+    /// Asks the broker that writes a topic's Iceberg table for its state. Returns `None` if the topic
+    /// has no table.
+    fn table<'a>(&'a self, _topic: &'a str) -> Option<LocalFuture<'a, Option<TableStatus>>> {
         None
     }
 

@@ -12,6 +12,7 @@ use crate::deleted_topics::is_retention_key;
 use crate::image::Image;
 use crate::refusal::Refusal;
 use crate::share_settings::{DELAYS_LEVEL, is_delay_key};
+use crate::table_settings::{self, is_table_key};
 use crate::topic_policy;
 use milena_security::identity::{GROUP, Groups};
 use milena_security::principal::USER;
@@ -147,6 +148,7 @@ pub fn admit_keys<'a>(
         _ if is_rule_key(key) => require_level(image, key, (RULES_LEVEL, "0.3")),
         _ if is_delay_key(key) => require_level(image, key, (DELAYS_LEVEL, "0.4")),
         _ if is_retention_key(key) => require_level(image, key, (deleted_topics::LEVEL, "0.4")),
+        _ if is_table_key(key) => require_level(image, key, (table_settings::LEVEL, "0.4")),
         _ => Ok(()),
     })
 }

@@ -79,6 +79,9 @@ pub fn check_value(key: &ConfigKey, text: &str) -> Result<(), InvalidConfigValue
     if key.name == NAME_PATTERN {
         TopicPattern::new(text).map_err(|error| invalid(text, &error.to_string()))?;
     }
+    if key.name == crate::table_settings::COLUMNS {
+        milena_settings::table_columns::parse(text).map_err(|error| invalid(text, &error.0))?;
+    }
     if key.config_type == ConfigType::List {
         return check_list(key, text).map_err(|(entry, reason)| invalid(&entry, &reason));
     }

@@ -208,7 +208,7 @@ impl<'a> ConfigLayers<'a> {
     }
 
     /// The topic keys to describe. Internal keys are left out unless the topic sets them, as in
-    /// Kafka, and so are Confluent's and Milena's keys for deletion and for the schedule.
+    /// Kafka, and so are Confluent's and Milena's own.
     pub fn described_topic_keys(&self) -> impl Iterator<Item = &'static ConfigKey> {
         self.tables.topic.iter().filter(|key| {
             let is_set = self
@@ -220,6 +220,7 @@ impl<'a> ConfigLayers<'a> {
                 "milena.deleted.",
                 "milena.deletion.",
                 "milena.share.",
+                "milena.table.",
             ];
             is_set || !prefixes.iter().any(|it| key.name.starts_with(it))
         })

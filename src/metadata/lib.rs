@@ -34,6 +34,7 @@ pub mod schema_ids;
 pub mod security_image;
 pub mod share_settings;
 pub mod special_replicas;
+pub mod table_settings;
 pub mod topic_defaults;
 pub mod topic_policy;
 pub mod topic_settings;

@@ -26,7 +26,8 @@ pub(crate) const TOPICS_PER_REQUEST_MAX: usize = 100;
 
 /// The prefixes of the keys that describe how a cluster stores and moves its logs. Clients see no
 /// effect of them.
-const LOCAL_KEYS: [&str; 7] = [
+const LOCAL_KEYS: [&str; 8] = [
+    "milena.table.",
     "leader.replication.",
     "follower.replication.",
     "remote.",

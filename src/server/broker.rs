@@ -98,6 +98,7 @@ mod share_partitions;
 mod share_state;
 mod startup;
 mod state_limits;
+mod tables;
 mod tier_guard;
 mod tier_reader;
 mod tier_tasks;
@@ -370,6 +371,7 @@ fn open(
         console: console::load(config, world)?,
         registry_link: registry::link(config, &registry),
         registry,
+        tables: None,
     };
     sites.watch_certificates(&environment.metrics, world.clock);
     let bound = listeners::bind(&config.listeners.open, config, world.network.as_ref())?;
@@ -501,6 +503,13 @@ impl Running {
         );
         let in_process = Arc::clone(&started.handle.in_process);
         mirrors::start(
+            running,
+            config,
+            environment,
+            &world,
+            Arc::clone(&in_process),
+        );
+        tables::start(
             running,
             config,
             environment,

@@ -25,6 +25,7 @@ mod security_oauth;
 mod security_tls;
 mod server;
 mod share_groups;
+mod tables;
 mod topic;
 mod transactions;
 
@@ -62,6 +63,7 @@ pub const BROKER_CHAPTERS: &[Chapter] = &[
     ("Quotas", quotas::KEYS),
     ("Tiered storage", remote::KEYS),
     ("Object store", object_store::KEYS),
+    ("Iceberg tables", tables::KEYS),
     ("Metrics", metrics::KEYS),
 ];
 

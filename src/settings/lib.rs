@@ -10,6 +10,8 @@ pub mod keys;
 #[doc(hidden)]
 pub mod properties;
 mod provider_reference;
+#[doc(hidden)]
+pub mod table_columns;
 
 #[doc(hidden)]
 pub use provider_reference::ProviderReference;

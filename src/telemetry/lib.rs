@@ -27,6 +27,8 @@ pub mod request_metrics;
 #[doc(hidden)]
 pub mod share_metrics;
 pub mod share_state_metrics;
+#[doc(hidden)]
+pub mod table_metrics;
 pub mod tier_metrics;
 pub mod topic_metrics;
 pub mod warnings;

@@ -22,6 +22,7 @@ use super::replication_metrics::ReplicationMetrics;
 use super::request_metrics::{RequestMetrics, RequestTimes};
 use super::share_metrics::ShareMetrics;
 use super::share_state_metrics::ShareStateMetrics;
+use super::table_metrics::TableMetrics;
 use super::tier_metrics::TierMetrics;
 use super::topic_metrics::TopicMetrics;
 
@@ -86,6 +87,9 @@ pub struct Metrics {
     /// Tiered storage metrics.
     #[doc(hidden)]
     pub tier: TierMetrics,
+    /// The Iceberg tables that this broker writes.
+    #[doc(hidden)]
+    pub tables: TableMetrics,
     /// The memory pools.
     #[doc(hidden)]
     pub memory: MemoryMetrics,
@@ -130,6 +134,7 @@ impl Default for Metrics {
             cleaner: CleanerMetrics::default(),
             replication: ReplicationMetrics::default(),
             tier,
+            tables: TableMetrics::default(),
             memory: MemoryMetrics::default(),
             audit_events_dropped: Counter::default(),
             problems,

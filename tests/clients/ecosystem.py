@@ -9,7 +9,7 @@ import subprocess
 from collections.abc import Callable
 
 import installs
-from harness import CACHE, kafka
+from harness import CACHE, kafka, stores
 from installs import Missing, build, needs, quiet
 
 Suite = tuple[list[str], dict[str, str]]
@@ -24,6 +24,12 @@ FLINK = [*[("org.apache.flink", f"flink-{part}", "2.2.1") for part in ("clients"
          ("org.apache.flink", "flink-connector-kafka", "5.0.0-2.2"), LOGGER]
 SPARK = [("org.apache.spark", f"spark-{part}_2.13", "4.3.0")
          for part in ("sql", "sql-kafka-0-10", "streaming", "streaming-kafka-0-10")]
+ICEBERG = "1.12.0"
+ICEBERG_S3 = ("org.apache.iceberg", "iceberg-aws-bundle", ICEBERG)
+ICEBERG_SPARK = [("org.apache.spark", "spark-sql_2.13", "4.1.1"), ("org.apache.iceberg", "iceberg-spark-runtime-4.1_2.13", ICEBERG), ICEBERG_S3]
+ICEBERG_CATALOG = [*[("org.apache.iceberg", f"iceberg-{part}", ICEBERG) for part in ("api", "core", "aws")], ICEBERG_S3,
+                   ("org.apache.iceberg", "iceberg-core", f"{ICEBERG}:tests"), ("org.eclipse.jetty.ee10", "jetty-ee10-servlet", "12.0.25"),
+                   ("org.xerial", "sqlite-jdbc", "3.50.3.0")]
 # Connect comes first, so that its version of the Kafka client is selected.
 DEBEZIUM = [("org.apache.kafka", "connect-runtime", "4.4.0"), ("io.debezium", "debezium-connector-postgres", "3.7.1.Final"), LOGGER]
 DEBEZIUM_MYSQL = [DEBEZIUM[0], ("io.debezium", "debezium-connector-mysql", DEBEZIUM[1][2]), LOGGER]
@@ -103,6 +109,18 @@ def debezium() -> Suite:
     if not servers:
         raise Missing("needs PostgreSQL (Debian: apt-get install postgresql)")
     return java_script("debezium", jars("debezium", DEBEZIUM), POSTGRES_BIN=str(servers[-1].parent))
+
+
+def tables() -> Suite:
+    """Not one of `SUITES`, because it starts its own servers."""
+    installs.minio()
+    installs.jars_of_kafka()
+    needs("node")
+    stores.Azurite.installed()
+    suite = installs.SUITES_DIR / "tables"
+    classes = {"SPARK_CLASSES": compiled("iceberg-spark", ICEBERG_SPARK, suite / "spark/Statements.java"),
+               "CATALOG_CLASSES": compiled("iceberg-catalog", ICEBERG_CATALOG, suite / "catalog/CatalogServer.java")}
+    return [installs.python("tables-python", installs.TABLE_PACKAGES), str(suite)], classes
 
 
 def changelogs() -> Suite:

@@ -20,6 +20,9 @@ PYTHONPATH = f"{SUITES_DIR}:{HERE}"
 
 PYTHON_PACKAGES = ["confluent-kafka==2.16.1", "kafka-python==3.0.12", "aiokafka==0.14.0", "lz4==4.4.5", "python-snappy==0.7.3",
                    "zstandard==0.25.0", "cramjam==2.14.0"]
+TABLE_PACKAGES = [PYTHON_PACKAGES[0], "pyiceberg[pyarrow]==0.12.0", "fastavro==1.12.1", "grpcio-tools==1.86.1", "pytz==2025.2",
+                  *(f"{name}==1.5.5" for name in ("duckdb", "duckdb-extensions", "duckdb-extension-avro", "duckdb-extension-httpfs",
+                                                  "duckdb-extension-iceberg"))]
 KAFKAJS = "2.2.4"
 
 # Server settings that suites need; all others keep their defaults. {data} expands to the server's DATA_DIR.
@@ -42,7 +45,7 @@ CORE = ["librdkafka", "java", "durability", "failover", "transactions"]
 FOR_CLUSTERS = ["health", "dashboard", "lag-cluster", "failover", "rolling", "membership", "controllers", "share-cluster", "share-queue", "random-requests-cluster"]
 FOR_ONE_BROKER = ["lag", "problems", "unattended", "operations", "ephemeral", "dual-stack", "recovery", "runbooks", "ask", "waits", "importing", "mirrors", "sasl", "tls", "logins", "commands", "console", "tiering",
                   "tier-stores", "cloud-identities", "tier-recovery", "hold", "healing", "slowness", "access", "console-access", "registry", "guides", "random-requests",
-                  "rollback", "undelete"]
+                  "rollback", "undelete", "tables"]
 # Checks that assume a single broker, by suite. They are skipped on a cluster.
 CHECKS_FOR_ONE_BROKER = {
     "kcat": ["metadata of the cluster lists this broker as controller"],

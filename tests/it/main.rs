@@ -49,6 +49,7 @@ mod scripts;
 mod server;
 mod service;
 mod simulation;
+mod tables;
 mod tiered_reads;
 mod tiering;
 mod tls;

@@ -137,6 +137,13 @@ fn validate(
     admit_keys(&gateway.image.load(), set.map(|it| &*it.name)).map_err(|it| ApiError::from(&it))?;
     match resource_type {
         ResourceType::Group => check_dead_letter_topic(&operations, context)?,
+        ResourceType::Topic => {
+            let set = operations
+                .iter()
+                .filter(|change| change.operation != Operation::Delete);
+            let set = set.filter_map(|change| Some((&*change.key, change.value.as_deref()?)));
+            super::table_keys::check(gateway, name, set, context)?;
+        }
         ResourceType::BrokerLogger => {
             own_broker_id(gateway, name, "Node", |me, id| {
                 format!("Unexpected node id. Expected {me}, but received {id}")

@@ -45,13 +45,14 @@ pub(crate) async fn handle(
             continue;
         }
         order.push(topic.name.clone());
-        let validation_error = validation_error(&topic, &repeated, context).or_else(|| {
-            if request.validate_only {
-                None
-            } else {
-                over_quota(gateway, &topic, version, context)
-            }
-        });
+        let validation_error =
+            validation_error(gateway, &topic, &repeated, context).or_else(|| {
+                if request.validate_only {
+                    None
+                } else {
+                    over_quota(gateway, &topic, version, context)
+                }
+            });
         match validation_error {
             Some(error) => {
                 outcomes.insert(topic.name, Err(error));
@@ -75,6 +76,7 @@ pub(crate) async fn handle(
 }
 
 fn validation_error(
+    gateway: &Gateway,
     topic: &CreatableTopic,
     repeated: &HashSet<StrBytes>,
     context: &RequestContext,
@@ -90,7 +92,14 @@ fn validation_error(
     }
     let allowed = authorize_quietly(context, Operation::Create, Resource::Cluster)
         || authorize(context, Operation::Create, Resource::Topic(&topic.name));
-    (!allowed).then(|| ErrorCode::TopicAuthorizationFailed.into())
+    if !allowed {
+        return Some(ErrorCode::TopicAuthorizationFailed.into());
+    }
+    let set = topic
+        .configs
+        .iter()
+        .filter_map(|config| Some((&*config.name, config.value.as_deref()?)));
+    super::table_keys::check(gateway, &topic.name, set, context).err()
 }
 
 /// Charges the partitions to the client's controller mutation quota. Returns an error if it is

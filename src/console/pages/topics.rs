@@ -16,6 +16,7 @@ use crate::widgets::{self, Tone, badge, stat, table};
 use crate::{chart, format};
 use milena_client::{IsolationLevel, TopicDescription, TopicPartitionInfo};
 use milena_security::acl::{AclOperation, ResourceType};
+use milena_telemetry::table_metrics::TableStatus;
 use milena_wire::model::{TopicPartition, is_internal};
 
 const READ_ONLY: &str = "Read-only mirror";
@@ -208,10 +209,34 @@ pub(crate) async fn partitions(cx: &Context) -> Result<Page> {
     ];
     let body = html! {
         (stats(cx, &topic, &ranges))
+        @if let Some(status) = cx.state.host.table(&topic.name) { (iceberg_table(status.await)) }
         @if series.is_active() { (chart::throughput(&series, cx.now())) (chart::omissions(&history)) }
         (widgets::card("Partitions", &html! { (table(&headings, &rows)) (pager) }))
     };
     Ok(tabbed(cx, &topic, body).live())
+}
+
+fn iceberg_table(status: Option<TableStatus>) -> Markup {
+    let state = match &status {
+        None => badge(Tone::Warn, "Unknown"),
+        Some(TableStatus {
+            failure: Some(_), ..
+        }) => badge(Tone::Bad, "Failing"),
+        Some(TableStatus { location: None, .. }) => badge(Tone::Plain, "Starting"),
+        Some(_) => badge(Tone::Good, "Running"),
+    };
+    let status = status.unwrap_or_default();
+    let or_unknown = |text: Option<String>| text.unwrap_or_else(|| "–".to_owned());
+    let row = html! { tr {
+        td { (state) @if let Some(failure) = &status.failure { " " (format::sentence(failure)) } }
+        td { (widgets::name(or_unknown(status.location))) }
+        td { (or_unknown(status.committed_at.map(format::time))) }
+        td.number { (or_unknown(status.lag.map(format::count))) }
+    } };
+    widgets::card(
+        "Iceberg table",
+        &table(&["State", "Location", "Last commit", "#Lag"], &row),
+    )
 }
 
 /// `ranges` are newer than the last sample, but cover only one page of partitions.

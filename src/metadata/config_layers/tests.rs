@@ -161,6 +161,7 @@ fn every_topic_key_reaches_its_setting() {
             "milena.share.scheduled",
         ]
         .contains(&name)
+            && !crate::table_settings::is_table_key(name)
     };
     for key in tables.topic.iter().filter(|key| is_setting(key.name)) {
         let value = other(key.name, key.default.unwrap_or_default());

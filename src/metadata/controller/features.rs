@@ -18,6 +18,7 @@ use crate::operations_image::OperationsImage;
 use crate::records::MetadataRecord;
 use crate::refusal::Refusal;
 use crate::share_settings::{DELAYS_LEVEL, are_delays_in_use};
+use crate::table_settings;
 use milena_wire::model::{deleted_topics, mirror, operations};
 
 pub const METADATA_VERSION: &str = "metadata.version";
@@ -215,6 +216,8 @@ impl Planner<'_, '_> {
                 "The cluster has groups, ACLs for address ranges, a topic policy or protected topics, which nodes at that level ignore."
             } else if loses(DELAYS_LEVEL) && are_delays_in_use(self.image()) {
                 "The cluster has share groups with a backoff or topics with a schedule, which nodes at that level ignore."
+            } else if loses(table_settings::LEVEL) && table_settings::are_in_use(self.image()) {
+                "The cluster has topics with keys for Iceberg tables, which nodes at that level ignore."
             } else if loses(deleted_topics::LEVEL)
                 && crate::deleted_topics::are_in_use(self.image())
             {

@@ -36,11 +36,12 @@ pub(super) struct Names {
     pub(super) listener_key: &'static str,
 }
 
-/// The servers of one broker.
+/// The services of one broker that have a thread from its start.
 pub(super) struct Sites {
     pub(super) console: HttpServer,
     pub(super) registry: HttpServer,
     pub(super) registry_link: Option<Arc<RegistryLink>>,
+    pub(super) tables: Option<LocalThread>,
 }
 
 impl Sites {
@@ -61,6 +62,9 @@ impl Sites {
     pub(super) async fn join(&mut self) {
         self.console.join().await;
         self.registry.join().await;
+        if let Some(thread) = self.tables.take() {
+            thread.join().await;
+        }
     }
 }
 

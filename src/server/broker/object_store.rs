@@ -113,7 +113,7 @@ impl TierRuntime {
     }
 }
 
-fn blocking(threads: DiskThreads) -> Blocking {
+pub(super) fn blocking(threads: DiskThreads) -> Blocking {
     Blocking::new(move |job| {
         let threads = threads.clone();
         Box::pin(async move {

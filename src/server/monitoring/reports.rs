@@ -40,6 +40,7 @@ use milena_mirror::BrokerReport;
 use milena_net::LocalBoxFuture;
 use milena_net::connector::{Connector, EncodedRequest, NODE_REPORT};
 use milena_telemetry::metrics::Metrics;
+use milena_telemetry::table_metrics::TableStatus;
 use milena_telemetry::tier_metrics::TierGauge;
 use milena_telemetry::topic_metrics::TopicCount;
 use milena_wire::CollectTree as _;
@@ -79,6 +80,8 @@ pub(crate) enum Query {
     NextRecords(Vec<Target>),
     /// Fills `mirrors`.
     Mirrors,
+    /// Fills `table` for a topic.
+    Table(String),
 }
 
 /// One broker's response to a [`Query`].
@@ -109,6 +112,8 @@ pub(crate) struct Report {
     pub(super) status: BrokerStatus,
     #[serde(skip_serializing_if = "BrokerReport::is_empty")]
     pub(crate) mirrors: BrokerReport,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) table: Option<TableStatus>,
 }
 
 impl Report {
@@ -224,6 +229,7 @@ impl Reporter {
                 };
                 return self.run_aside(read).await;
             }
+            Query::Table(topic) => report.table = self.metrics.tables.lock().get(&topic).cloned(),
             Query::Time => report.status.time = Some(view.clock.wall()),
             Query::Logs(targets) => {
                 for target in &targets {
@@ -296,10 +302,26 @@ impl Reporter {
             | Query::SpaceNeeded
             | Query::Time
             | Query::Mirrors
+            | Query::Table(_)
             | Query::Logs(_)
             | Query::NextRecords(_) => {}
         }
         report
+    }
+
+    /// Returns the average stored size of an offset in a partition that this broker leads.
+    #[cfg(feature = "tables")]
+    pub(crate) fn bytes_per_offset(&self, name: &TopicPartition) -> Option<f64> {
+        let view = self.view.load_full()?;
+        let LogState { bounds, .. } = probe::log(&view, &Target::new(name, Offset::ZERO))?;
+        let local = view.log_dirs.open_log(name)?.1.reader.size();
+        let tiered = self
+            .metrics
+            .tier
+            .status(name)
+            .map_or(0, |tier| tier.get(TierGauge::SizeBytes));
+        (bounds.end > bounds.start)
+            .then(|| (local + tiered) as f64 / (bounds.end - bounds.start) as f64)
     }
 
     fn topics(&self, view: &BrokerView) -> Vec<TopicReport> {
@@ -472,7 +494,7 @@ impl ClusterReports {
 
     /// Returns the reports of these brokers, or `None` for one that did not respond `within` the
     /// given time. Closes the connections to brokers that are no longer registered.
-    pub(super) async fn collect_from(
+    pub(crate) async fn collect_from(
         &self,
         brokers: &[BrokerId],
         query: &Query,

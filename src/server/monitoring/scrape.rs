@@ -114,6 +114,7 @@ impl Scrape {
         let topics = self.metrics.topics.look();
         kafka_families::of_topics(text, &topics, topics_max);
         self.metrics.tier.write(text, self.partitions_max);
+        self.metrics.tables.write(text, topics_max);
         view.mirrors
             .write_metrics(text, &image, view.broker, topics_max);
         let topics_left_out = topics.by_topic.len().saturating_sub(topics_max);

@@ -95,6 +95,18 @@ pub(super) const KEYS: &[ConfigKey] = &[
     unset("milena.share.scheduled", ConfigType::Boolean)
         .doc("Whether share groups receive no record before its timestamp. `message.timestamp.after.max.ms` limits the delay. DescribeConfigs returns this key only if it is set.")
         .deviates("Kafka does not have this key."),
+    unset("milena.table.columns", ConfigType::String)
+        .doc("The columns of the table for JSON without a schema, such as `id:long,customer.name:string`. DescribeConfigs returns this key only if it is set.")
+        .deviates("Kafka does not have this key."),
+    unset("milena.table.enable", ConfigType::Boolean)
+        .doc("Whether the cluster copies the topic to an Iceberg table in `milena.tables.warehouse`. Changing a key of the table requires Read on the topic. DescribeConfigs returns this key only if it is set.")
+        .deviates("Kafka does not have this key."),
+    unset("milena.table.raw", ConfigType::Boolean)
+        .doc("Whether the table ignores schema ids, and stores keys and values as they are. DescribeConfigs returns this key only if it is set.")
+        .deviates("Kafka does not have this key."),
+    unset("milena.table.skip.gaps", ConfigType::Boolean)
+        .doc("Whether the table continues although the topic lacks the records after those in it. DescribeConfigs returns this key only if it is set.")
+        .deviates("Kafka does not have this key."),
     list("leader.replication.throttled.replicas", "")
         .doc("The replicas to which `leader.replication.throttled.rate` applies: `partition:broker`, comma-separated, or `*` for all."),
     long("local.retention.bytes", "-2")

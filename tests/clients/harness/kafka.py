@@ -16,7 +16,7 @@ POM = """<project xmlns="http://maven.apache.org/POM/4.0.0">
 </project>
 """
 DEPENDENCY = """
-    <dependency><groupId>{}</groupId><artifactId>{}</artifactId><version>{}</version></dependency>"""
+    <dependency><groupId>{}</groupId><artifactId>{}</artifactId><version>{}</version><classifier>{}</classifier></dependency>"""
 BROKER = [("org.apache.kafka", "kafka_2.13", VERSION), ("org.apache.kafka", "kafka-tools", VERSION),
           ("org.apache.logging.log4j", "log4j-slf4j-impl", "2.25.4")]
 
@@ -57,14 +57,17 @@ PROPERTIES = {
 
 
 def installed(name: str = "kafka", artifacts: Sequence[tuple[str, str, str]] = BROKER) -> str:
-    """Return the class path (a directory wildcard) of the given artifacts, fetching them on first use."""
+    """Return the class path (a directory wildcard) of the given artifacts, fetching them on first use.
+
+    A version can end with a classifier, as in `1.0:tests`.
+    """
     home = CACHE / f"{name}-{VERSION}"
     jars = home / "jars"
     if not (home / "complete").exists():
         if not shutil.which("mvn"):
             raise RuntimeError("needs mvn to fetch Kafka's jars")
         home.mkdir(parents=True, exist_ok=True)
-        dependencies = "".join(DEPENDENCY.format(*artifact) for artifact in artifacts)
+        dependencies = "".join(DEPENDENCY.format(group, artifact, *version.partition(":")[::2]) for group, artifact, version in artifacts)
         (home / "pom.xml").write_text(POM.format(dependencies=dependencies))
         subprocess.run(
             ["mvn", "-q", "-B", "dependency:copy-dependencies", "-DincludeScope=runtime", f"-DoutputDirectory={jars}"],

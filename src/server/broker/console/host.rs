@@ -2,6 +2,7 @@
 
 use std::cell::LazyCell;
 use std::sync::Arc;
+use std::time::Duration;
 
 use arc_swap::ArcSwap;
 
@@ -19,11 +20,12 @@ use milena_console::{
     Caller, Excerpt, GroupLag, Host, IdentityProvider, ImpairedPartition, Impairment, LocalFuture,
     Login, NodeReport, Subject, TopicActivity, TopicLag, TopicSummary,
 };
-use milena_metadata::{Image, TopicImage};
+use milena_metadata::{Image, ResourceKind, TopicImage, table_settings};
 use milena_net::connector::Random;
 use milena_security::Principal;
 use milena_security::acl::{AclOperation, ResourceType};
 use milena_security::identity::Groups;
+use milena_telemetry::table_metrics::TableStatus;
 use milena_wire::CollectTree as _;
 use milena_wire::model::health::ClusterHealth;
 use milena_wire::model::{BrokerId, Timestamp, TopicPartition};
@@ -161,6 +163,23 @@ impl Host for BrokerHost {
         let id = &image.topic(topic)?.id;
         let origin = image.mirrors.topics.get(id)?;
         image.is_mirrored(id).then(|| origin.mirror.clone())
+    }
+
+    fn table<'a>(&'a self, topic: &'a str) -> Option<LocalFuture<'a, Option<TableStatus>>> {
+        let image = self.image.load();
+        let values = image.config(ResourceKind::Topic, topic)?;
+        values
+            .get(table_settings::ENABLE)
+            .filter(|value| table_settings::is_true(value))?;
+        let writer = image.topic(topic)?.partition(0)?.leader;
+        Some(Box::pin(async move {
+            let query = Query::Table(topic.to_owned());
+            let mut reports = self
+                .reports
+                .collect_from(&[writer], &query, Duration::from_secs(2))
+                .await;
+            reports.remove(&writer)??.table
+        }))
     }
 
     fn health(&self) -> LocalFuture<'_, Option<ClusterHealth>> {

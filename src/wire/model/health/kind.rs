@@ -75,6 +75,7 @@ kinds! {
     QuorumSlow = "quorum-slow", "reference/replication.md#slow-clusters";
     DeadLetters = "dead-letters", "operations/runbooks.md#dead-letters-are-dropped";
     Schedule = "schedule", "operations/runbooks.md#scheduled-records-are-at-risk";
+    Table = "table", "operations/runbooks.md#a-table-falls-behind";
 }
 
 impl Kind {

@@ -1,0 +1,37 @@
+//! Copies topics to Apache Iceberg tables, with each committed record exactly once.
+//!
+//! A [`Worker`] is an ordinary client, so its source can be any Kafka cluster. It commits its offsets
+//! in the same snapshot as its files, on the condition that the table has not changed. Invariants: a
+//! file is never overwritten, and none is deleted whose commit may yet succeed.
+
+mod buffer;
+mod catalog;
+mod columns;
+mod container;
+mod data_file;
+mod declared;
+mod error;
+mod evolution;
+mod lake;
+mod maintenance;
+mod manifest;
+mod metadata;
+mod progress;
+mod resume;
+mod rows;
+mod schema;
+mod session;
+mod sync;
+mod table;
+#[cfg(test)]
+mod tests;
+mod verify;
+mod warehouse;
+mod worker;
+
+pub use error::TableError;
+pub use lake::{Lake, Outside};
+pub use progress::Offsets;
+pub use sync::{Event, Mapping, SyncOptions};
+pub use verify::Verdict;
+pub use worker::{Backlog, Worker};

@@ -1,0 +1,122 @@
+//! How far a table has copied its topic.
+//!
+//! It is stored twice. A rollback restores only the snapshot's summary, and the expiry by another
+//! engine can leave only the table's property.
+
+use std::collections::BTreeMap;
+
+use crc_fast::{CrcAlgorithm, Digest};
+use serde::{Deserialize, Serialize};
+
+use crate::error::{Result, TableError, unreadable};
+use crate::metadata::Metadata;
+use milena_wire::model::LeaderEpoch;
+use milena_wire::record::ConsumerRecord;
+
+pub(crate) const KEY: &str = "milena.progress";
+/// The sequence number of the snapshot that the property describes.
+pub(crate) const SEQUENCE_KEY: &str = "milena.progress.sequence";
+
+/// The next offset of each partition.
+pub type Offsets = BTreeMap<i32, i64>;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Progress {
+    /// The ids of the source's cluster and topic.
+    pub source: (String, String),
+    pub partitions: BTreeMap<i32, Position>,
+}
+
+/// A tuple, because each snapshot has one for each partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "Stored", into = "Stored")]
+pub(crate) struct Position {
+    pub next_offset: i64,
+    /// The leader epoch of the previous offset, by which the source detects a truncation.
+    pub leader_epoch: i32,
+    /// The offset and the checksum of the last row, by which a copy of the topic is recognized.
+    pub last_row: Option<(i64, u32)>,
+}
+
+type Stored = (i64, i32, Option<(i64, u32)>);
+
+impl From<Stored> for Position {
+    fn from((next_offset, leader_epoch, last_row): Stored) -> Position {
+        Position {
+            next_offset,
+            leader_epoch,
+            last_row,
+        }
+    }
+}
+
+impl From<Position> for Stored {
+    fn from(position: Position) -> Stored {
+        (
+            position.next_offset,
+            position.leader_epoch,
+            position.last_row,
+        )
+    }
+}
+
+impl Progress {
+    pub(crate) fn offsets(&self) -> Offsets {
+        self.partitions
+            .iter()
+            .map(|(index, position)| (*index, position.next_offset))
+            .collect()
+    }
+
+    /// Returns the default if the table has no records from a worker.
+    pub(crate) fn of(metadata: &Metadata) -> Result<Progress> {
+        let summary = metadata
+            .ancestors()
+            .find_map(|snapshot| snapshot.summary.get(KEY));
+        let property = metadata
+            .properties
+            .get(KEY)
+            .filter(|_| metadata.current().is_some());
+        let sequence_number = metadata.current().map(|snapshot| snapshot.sequence_number);
+        if summary.is_none()
+            && property.is_some()
+            && sequence_number < metadata.number(SEQUENCE_KEY)
+        {
+            let reason = "the table was rolled back to a snapshot whose offsets have expired; undo that, or drop the table";
+            return Err(TableError::Invalid(reason.to_owned()));
+        }
+        summary
+            .or(property)
+            .map_or(Ok(Progress::default()), |json| {
+                serde_json::from_str(json).map_err(|error| unreadable(KEY, error))
+            })
+    }
+}
+
+impl Position {
+    /// Returns a position with nothing known about the records before it.
+    pub(crate) fn at(next_offset: i64) -> Position {
+        Position {
+            next_offset,
+            leader_epoch: LeaderEpoch::NONE.0,
+            last_row: None,
+        }
+    }
+
+    pub(crate) fn after(record: &ConsumerRecord) -> Position {
+        Position {
+            next_offset: record.offset.0 + 1,
+            leader_epoch: record.leader_epoch.0,
+            last_row: Some(fingerprint(record)),
+        }
+    }
+}
+
+pub(crate) fn fingerprint(record: &ConsumerRecord) -> (i64, u32) {
+    let mut digest = Digest::new(CrcAlgorithm::Crc32Iscsi);
+    digest.update(&record.timestamp.0.to_be_bytes());
+    for part in [&record.key, &record.value].into_iter().flatten() {
+        digest.update(part);
+    }
+    (record.offset.0, digest.finalize() as u32)
+}

@@ -1,0 +1,391 @@
+//! Compares the rows of a table with the records that its topic still has.
+//!
+//! Both sides are reduced to a digest of each row's values, a window of offsets at a time, so memory
+//! does not grow with the table.
+
+use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::ops::Range;
+
+use tokio::time::Instant;
+
+use crate::columns::{Batch, Column, Layout, Leaf};
+use crate::data_file::DataFileReader;
+use crate::error::{Result, TableError};
+use crate::progress::Progress;
+use crate::rows::{RowBuilder, own_columns};
+use crate::schema::Primitive;
+use crate::table::{Table, own_id};
+use crate::worker::{POLL_TIME, STALL_TIME, Worker, stalled};
+use milena_client::{ConfigResource, ConfigResourceType, Consumer};
+use milena_registry::client::Transport;
+use milena_registry::typed::Shape;
+use milena_wire::model::{Offset, TopicPartition};
+
+/// The number of offsets that are compared at a time.
+const WINDOW: i64 = 1 << 20;
+const EXAMPLES_MAX: usize = 10;
+
+/// The result of a comparison.
+#[derive(Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Verdict {
+    /// The rows that equal their records.
+    pub equal: u64,
+    /// The rows whose records retention or compaction has removed, so that they cannot be compared.
+    pub only_in_table: u64,
+    /// The offsets after those in the table.
+    pub lag: i64,
+    pub differences: u64,
+    /// The first differences.
+    pub examples: Vec<String>,
+}
+
+impl Verdict {
+    fn differs(&mut self, (partition, offset): (i64, i64), how: &str) {
+        self.differences += 1;
+        if self.examples.len() < EXAMPLES_MAX {
+            self.examples
+                .push(format!("offset {offset} of partition {partition} {how}"));
+        }
+    }
+}
+
+#[derive(Debug, Clone, Copy, Default)]
+struct Row {
+    /// The partition and the offset.
+    place: (i64, i64),
+    own: u64,
+    typed: u64,
+    /// Whether it has the whole value as text. Its typed columns then depend on the declarations at
+    /// that time.
+    has_text: bool,
+}
+
+/// Adds up the columns of some rows.
+struct Digester {
+    partition: Option<i32>,
+    offset: Option<i32>,
+    value: Option<i32>,
+    error: Option<i32>,
+    own_ids: Vec<i32>,
+}
+
+impl Digester {
+    fn new(layout: &Layout) -> Digester {
+        let id = |name, shape| own_id(&layout.fields, name, shape);
+        let own = crate::evolution::match_members(&layout.fields, &own_columns());
+        let own = own.into_iter().flatten().filter_map(|index| {
+            layout
+                .nodes
+                .iter()
+                .find(|node| node.id == layout.fields[index].id)
+        });
+        Digester {
+            partition: id("partition", Shape::Int),
+            offset: id("offset", Shape::Long),
+            value: id("value", Shape::String),
+            error: id("error", Shape::String),
+            own_ids: own
+                .flat_map(|node| &layout.leaves[node.leaves.clone()])
+                .map(|leaf| leaf.id)
+                .collect(),
+        }
+    }
+
+    /// Adds a chunk of a column to its rows, and returns their number.
+    fn add(&self, leaf: &Leaf, column: &Column, rows: &mut [Row]) -> usize {
+        let is_own = self.own_ids.contains(&leaf.id);
+        let mut count = 0;
+        let mut first_level = 0;
+        let mut values = 0..;
+        for (level, definition) in column.definitions.iter().enumerate() {
+            if column
+                .repetitions
+                .get(level)
+                .is_none_or(|repetition| *repetition == 0)
+            {
+                count += 1;
+                first_level = level;
+            }
+            let Some((row, index)) = rows
+                .get_mut(count.max(1) - 1)
+                .filter(|_| *definition == leaf.defined)
+                .and_then(|row| Some((row, values.next()?)))
+            else {
+                continue;
+            };
+            let mut hasher = DefaultHasher::new();
+            (leaf.id, level - first_level).hash(&mut hasher);
+            let number = column.numbers[index];
+            let is_float = matches!(leaf.primitive, Primitive::Float | Primitive::Double);
+            if leaf.primitive.is_bytes() {
+                column.bytes[column.range(index)].hash(&mut hasher);
+            } else if !(is_float && f64::from_bits(number.cast_unsigned()).is_nan()) {
+                number.hash(&mut hasher);
+            }
+            match Some(leaf.id) {
+                id if id == self.partition => row.place.0 = number,
+                id if id == self.offset => row.place.1 = number,
+                // Its wording can change between releases.
+                id if id == self.error => {}
+                _ if is_own => row.own = row.own.wrapping_add(hasher.finish()),
+                _ => row.typed = row.typed.wrapping_add(hasher.finish()),
+            }
+            row.has_text |= Some(leaf.id) == self.value;
+        }
+        count
+    }
+}
+
+type Windows = BTreeMap<i64, Range<i64>>;
+
+impl<T: Transport> Worker<T> {
+    /// Compares a table with its topic.
+    ///
+    /// # Errors
+    /// Fails if either cannot be read, or if the table has delete files.
+    pub async fn verify(&self, topic: &str, is_raw: bool) -> Result<Verdict> {
+        let source = self.describe(topic).await?;
+        let table = self
+            .lake
+            .table(topic)
+            .await?
+            .ok_or_else(|| TableError::Invalid("the table does not exist".to_owned()))?;
+        let progress = Progress::of(table.metadata())?;
+        let consumer = self.consumer(true)?;
+        let starts = consumer.beginning_offsets(&source.partitions).await?;
+        let ends = consumer.end_offsets(&source.partitions).await?;
+        let mut verdict = Verdict::default();
+        let mut remaining = Windows::new();
+        for ((name, start), end) in starts.iter().zip(ends.values()) {
+            let next = progress
+                .partitions
+                .get(&name.partition)
+                .map_or(start.0, |at| at.next_offset);
+            verdict.lag += (end.0 - next.max(start.0)).max(0);
+            remaining.insert(name.partition.into(), start.0..next.min(end.0));
+        }
+        let bounds = remaining.clone();
+        let is_compacted = self.is_compacted(topic).await?;
+        let step = (WINDOW / remaining.len().max(1) as i64).max(1);
+        let mut seen = 0;
+        loop {
+            remaining.retain(|_, offsets| !offsets.is_empty());
+            if remaining.is_empty() {
+                break;
+            }
+            let windows = Windows::from_iter(remaining.iter_mut().map(|(partition, offsets)| {
+                let window = offsets.start..offsets.end.min(offsets.start + step);
+                offsets.start = window.end;
+                (*partition, window)
+            }));
+            let stored = table_rows(&table, Some(&windows), &mut |_| {}).await?;
+            let read = self
+                .topic_rows(&consumer, (topic, is_raw), &table.layout, &windows)
+                .await?;
+            seen += stored.len() as u64;
+            let starts = consumer.beginning_offsets(&source.partitions).await?;
+            let is_removed = |(partition, offset): (i64, i64)| {
+                is_compacted
+                    || starts
+                        .get(&TopicPartition::new(topic, partition as i32))
+                        .is_some_and(|start| offset < start.0)
+            };
+            compare(&stored, &read, &is_removed, &mut verdict);
+        }
+        let mut total = 0;
+        let mut count = |row: &Row| {
+            total += 1;
+            if bounds
+                .get(&row.place.0)
+                .is_none_or(|offsets| row.place.1 >= offsets.end.max(offsets.start))
+            {
+                total -= 1;
+                verdict.differs(
+                    row.place,
+                    "is in the table, but beyond the topic's end or the table's offsets",
+                );
+            }
+        };
+        table_rows(&table, None, &mut count).await?;
+        verdict.only_in_table += total - seen;
+        Ok(verdict)
+    }
+
+    async fn is_compacted(&self, topic: &str) -> Result<bool> {
+        let described = self
+            .admin
+            .describe_configs(vec![ConfigResource::new(ConfigResourceType::Topic, topic)])
+            .await?;
+        let entries = described
+            .into_values()
+            .next()
+            .transpose()?
+            .unwrap_or_default();
+        let policy = entries
+            .into_iter()
+            .find(|entry| entry.name == "cleanup.policy");
+        Ok(policy
+            .and_then(|entry| entry.value)
+            .is_some_and(|policy| policy.contains("compact")))
+    }
+
+    async fn topic_rows(
+        &self,
+        consumer: &Consumer,
+        (topic, is_raw): (&str, bool),
+        layout: &Layout,
+        windows: &Windows,
+    ) -> Result<Vec<Row>> {
+        let mut pending = BTreeMap::from_iter(
+            windows
+                .iter()
+                .map(|(index, window)| (TopicPartition::new(topic, *index as i32), window)),
+        );
+        consumer.assign(pending.keys().cloned()).await?;
+        consumer
+            .resume(&Vec::from_iter(pending.keys().cloned()))
+            .await?;
+        for (partition, window) in &pending {
+            consumer.seek(partition, Offset(window.start)).await?;
+        }
+        let digester = Digester::new(layout);
+        let mut builder = RowBuilder::new((!is_raw).then_some(&self.decoder), None);
+        let mut rows = Vec::new();
+        let mut deadline = Instant::now() + STALL_TIME;
+        while !pending.is_empty() {
+            let mut batch = Batch::new(layout);
+            for record in consumer.poll(POLL_TIME).await? {
+                deadline = Instant::now() + STALL_TIME;
+                if windows[&record.partition.into()].contains(&record.offset.0) {
+                    builder.build(&record, layout.leaves.len()).await?;
+                    match builder.bind(layout) {
+                        Some((binding, tape, start)) => batch.append(layout, binding, tape, start),
+                        None => rows.push(Row {
+                            place: (record.partition.into(), record.offset.0),
+                            ..Row::default()
+                        }),
+                    }
+                }
+            }
+            let start = rows.len();
+            rows.resize(start + batch.rows as usize, Row::default());
+            for (leaf, column) in layout.leaves.iter().zip(&batch.columns) {
+                digester.add(leaf, column, &mut rows[start..]);
+            }
+            for (partition, (offset, _)) in consumer.positions().await? {
+                if pending
+                    .get(&partition)
+                    .is_some_and(|window| offset.0 >= window.end)
+                {
+                    pending.remove(&partition);
+                    consumer.pause(&[partition]).await?;
+                }
+            }
+            if Instant::now() > deadline {
+                return Err(stalled());
+            }
+        }
+        rows.sort_unstable_by_key(|row| row.place);
+        Ok(rows)
+    }
+}
+
+/// Returns the rows in the windows. Without windows, visits the place of every row instead.
+async fn table_rows(
+    table: &Table<'_>,
+    windows: Option<&Windows>,
+    visit: &mut dyn FnMut(&Row),
+) -> Result<Vec<Row>> {
+    let digester = Digester::new(&table.layout);
+    let mut found = Vec::new();
+    for manifest in table.draft().await?.manifests {
+        if manifest.content != 0 {
+            return Err(TableError::Invalid(
+                "another engine has deleted or updated rows, so the table cannot be compared"
+                    .to_owned(),
+            ));
+        }
+        let mut urls = Vec::new();
+        let select = |entry: crate::manifest::Entry| {
+            let (low, high) = digester
+                .offset
+                .and_then(|id| entry.data_file.bounds(id))
+                .unwrap_or((i64::MIN, i64::MAX));
+            if windows.is_none_or(|windows| {
+                windows
+                    .values()
+                    .any(|window| low < window.end && high >= window.start)
+            }) {
+                urls.push(entry.data_file.file_path);
+            }
+        };
+        table.read_manifest(&manifest, select).await?;
+        for url in urls {
+            let file = DataFileReader::new(&url, table.lake.warehouse.get(&url).await?)?;
+            let mut rows = vec![
+                Row {
+                    place: (-1, -1),
+                    ..Row::default()
+                };
+                file.rows() as usize
+            ];
+            let is_needed = |leaf: &&Leaf| {
+                windows.is_some() || [digester.partition, digester.offset].contains(&Some(leaf.id))
+            };
+            for leaf in table.layout.leaves.iter().filter(is_needed) {
+                let mut done = 0;
+                file.read_column(leaf, &mut |chunk| {
+                    done += digester.add(leaf, &chunk, rows.get_mut(done..).unwrap_or_default());
+                    Ok(())
+                })?;
+            }
+            rows.iter().for_each(&mut *visit);
+            let is_inside = |row: &Row| {
+                windows
+                    .and_then(|windows| windows.get(&row.place.0))
+                    .is_some_and(|window| window.contains(&row.place.1))
+            };
+            found.extend(rows.into_iter().filter(is_inside));
+        }
+    }
+    found.sort_unstable_by_key(|row| row.place);
+    Ok(found)
+}
+
+/// Compares sorted rows.
+fn compare(
+    stored: &[Row],
+    read: &[Row],
+    is_removed: &dyn Fn((i64, i64)) -> bool,
+    verdict: &mut Verdict,
+) {
+    let find = |rows: &[Row], place| {
+        rows.binary_search_by_key(&place, |row: &Row| row.place)
+            .ok()
+    };
+    for copies in stored.chunk_by(|one, next| one.place == next.place) {
+        let row = copies[0];
+        match find(read, row.place).map(|index| read[index]) {
+            _ if copies.len() > 1 => verdict.differs(
+                row.place,
+                &format!("is in the table {} times", copies.len()),
+            ),
+            Some(record)
+                if record.own == row.own && (row.has_text || record.typed == row.typed) =>
+            {
+                verdict.equal += 1
+            }
+            Some(_) => verdict.differs(row.place, "has other values in the table"),
+            None if is_removed(row.place) => verdict.only_in_table += 1,
+            None => verdict.differs(row.place, "is in the table, but is no committed record"),
+        }
+    }
+    for record in read
+        .iter()
+        .filter(|record| find(stored, record.place).is_none())
+    {
+        verdict.differs(record.place, "is missing in the table");
+    }
+}

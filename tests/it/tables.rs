@@ -1,0 +1,163 @@
+//! `milena tables`, and the table of an earlier release. The client suite `tables` has the query engines.
+
+use std::process::Command;
+
+use milena::testing::TestBroker;
+
+use crate::workspace::{Outcome, Workspace};
+
+const SYNC: &str = "tables sync t --warehouse lake --until-end";
+const VERIFY: &str = "tables verify t --warehouse lake";
+
+struct Site {
+    workspace: Workspace,
+    broker: TestBroker,
+}
+
+impl Site {
+    fn new(settings: &[(&str, &str)]) -> Site {
+        let broker = TestBroker::with(settings);
+        broker.topic("t", 1);
+        let mut workspace = Workspace::new();
+        workspace.set(&format!(
+            "MILENA_BOOTSTRAP_SERVER={}",
+            broker.bootstrap_servers()
+        ));
+        Site { workspace, broker }
+    }
+
+    fn run(&self, line: &str) -> Outcome {
+        self.workspace.run(line)
+    }
+
+    fn produce(&self, topic: &str, lines: &str) {
+        self.workspace.write("lines", lines);
+        self.run(&format!("produce {topic} lines")).expect(0, &[]);
+    }
+}
+
+#[test]
+fn deleted_offsets_stop_a_table_until_the_gap_is_accepted() {
+    let site = Site::new(&[]);
+    site.produce("t", "a\nb\n");
+    site.run(SYNC).expect(0, &["committed 2 rows"]);
+    site.produce("t", "c\nd\ne\n");
+    site.run(VERIFY).expect(0, &["2 equal", "the lag is 3"]);
+    site.run("delete-records --topic t --partition 0 --offset 4")
+        .expect(0, &[]);
+    let gap = "the offsets 2 to 3 of partition 0 were deleted";
+    site.run(SYNC).expect(1, &[gap, "--skip-gaps"]);
+    site.run(&format!("{SYNC} --skip-gaps"))
+        .expect(0, &[gap, "committed 1 row"]);
+    site.run(VERIFY)
+        .expect(0, &["1 equal", "2 no longer in the topic"]);
+}
+
+#[test]
+fn a_recreated_topic_stops_only_its_own_table_and_fails_the_comparison() {
+    let site = Site::new(&[]);
+    site.broker.topic("u", 2);
+    site.produce("t", "a\nb\n");
+    site.run(SYNC).expect(0, &[]);
+    site.run("topics delete t --yes").expect(0, &[]);
+    site.broker.topic("t", 1);
+    site.produce("t", "x\ny\nz\n");
+    site.produce("u", "a\n");
+    site.run("tables sync [tu] --warehouse lake --until-end")
+        .expect(1, &["does not have its last records", "u: committed 1 row"]);
+    site.run(VERIFY)
+        .expect(1, &["offset 1 of partition 0 has other values"]);
+}
+
+#[test]
+fn a_table_keeps_its_declared_columns_and_the_records_that_do_not_fit_them() {
+    let site = Site::new(&[]);
+    site.produce("t", "{\"id\": 1}\n");
+    site.run(&format!("{SYNC} --columns id:long"))
+        .expect(0, &[])
+        .without("kafka_error");
+    site.produce("t", "{\"id\": \"text\"}\nno JSON\n{}\n");
+    site.run(SYNC)
+        .expect(0, &["committed 3 rows, 2 of them with a kafka_error"]);
+    site.run(VERIFY).expect(0, &["4 equal"]);
+}
+
+#[test]
+fn a_schema_id_without_a_registry_stops_the_table_after_the_records_before_it() {
+    let site = Site::new(&[]);
+    site.produce("t", "a\n\0\0\0\0\x01b\n");
+    site.run(SYNC)
+        .expect(1, &["committed 1 row", "there is no registry", "--raw"]);
+    site.run(&format!("{SYNC} --raw"))
+        .expect(0, &["committed 1 row"]);
+    site.run(&format!("{VERIFY} --raw")).expect(0, &["2 equal"]);
+}
+
+#[test]
+fn invalid_settings_are_named_and_create_nothing() {
+    let site = Site::new(&[]);
+    site.workspace.write("typo", "url=http://catalog\n");
+    site.workspace.write("token", "token=secret-value\n");
+    for (options, message) in [
+        ("--columns id:text", "unknown type"),
+        ("--lake-config typo", "did you mean uri?"),
+        ("--lake-config token", "needs its `uri`"),
+        ("--commit-interval 2h", "at most 1h"),
+    ] {
+        site.run(&format!("{SYNC} {options}"))
+            .expect(1, &[message])
+            .without("secret-value");
+    }
+    site.run("tables sync t --warehouse s3://key:secret-value@bucket/a")
+        .expect(1, &["bucket"])
+        .without("secret-value");
+    site.run("configs --alter --topic t --add-config milena.table.enable=true")
+        .expect(1, &["needs milena.tables.warehouse"]);
+    assert!(!site.workspace.path("lake").exists());
+}
+
+/// The comparison converts each record anew, so it fails if a value now maps to another column.
+#[cfg(target_os = "linux")]
+#[test]
+fn the_tables_of_the_first_release_keep_their_mapping_and_continue() {
+    const TABLES: &str = "avro protobuf json plain --warehouse /proc/self/cwd/lake";
+    let mut workspace = Workspace::new();
+    let mut unpack = Command::new("tar");
+    unpack
+        .args(["-xzf", "tests/fixtures/tables-1.tar.gz", "-C"])
+        .arg(workspace.path(""));
+    assert!(unpack.status().expect("tar is installed").success());
+    let server = workspace.start("server.properties");
+    workspace.set(&format!(
+        "MILENA_BOOTSTRAP_SERVER={}",
+        server.address("PLAINTEXT")
+    ));
+    workspace
+        .run("configs --describe --topic plain")
+        .expect(0, &["milena.table.columns=id:long"]);
+    let verify = |count: u32| {
+        let compared = workspace
+            .run(&format!("tables verify {TABLES}"))
+            .expect(0, &[]);
+        assert_eq!(
+            compared.stdout.matches(&format!(": {count} equal")).count(),
+            4,
+            "{}",
+            compared.stdout
+        );
+    };
+    let schemas = || {
+        let directory = workspace.path("lake/avro/metadata");
+        let version = std::fs::read_to_string(directory.join("version-hint.text")).expect("a hint");
+        let json =
+            std::fs::read(directory.join(format!("v{version}.metadata.json"))).expect("a version");
+        serde_json::from_slice::<serde_json::Value>(&json).expect("JSON")["schemas"].take()
+    };
+    verify(60);
+    let before = schemas();
+    workspace
+        .run(&format!("tables sync {TABLES} --until-end"))
+        .expect(0, &[]);
+    verify(90);
+    assert_eq!(schemas(), before);
+}
