@@ -46,7 +46,7 @@ const FAILED: u8 = 1;
 /// The exit status if no broker was reachable.
 const UNREACHABLE: u8 = 2;
 /// The exit status for a request with an unknown outcome.
-const UNDECIDED: u8 = 3;
+pub(super) const UNDECIDED: u8 = 3;
 
 /// The options that all client commands share.
 #[derive(Debug, Args)]

@@ -57,9 +57,6 @@ struct Selection {
     /// Properties file with the credentials of the warehouse, and the settings of a REST catalog
     #[arg(long, value_name = "FILE", alias = "catalog-config")]
     lake_config: Option<PathBuf>,
-    /// Ignore schema ids, and take keys and values as they are
-    #[arg(long)]
-    raw: bool,
     #[command(flatten)]
     registry: RegistryArguments,
     #[command(flatten)]
@@ -74,6 +71,9 @@ struct SyncArguments {
     /// Columns for JSON without a schema, such as id:long,customer.name:string; the table keeps them
     #[arg(long, value_name = "NAME:TYPE,...")]
     columns: Option<String>,
+    /// Ignore schema ids, and take keys and values as they are
+    #[arg(long)]
+    raw: bool,
     /// How often new records become visible
     #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = parse_duration)]
     commit_interval: Duration,
@@ -121,7 +121,9 @@ impl Selection {
         );
         let mut topics = BTreeSet::new();
         for text in &self.topics {
-            let found = select(names.clone(), text)?;
+            let mut found = select(names.clone(), text)?;
+            // Such as `_schemas`.
+            found.retain(|name| !name.starts_with('_') || text.starts_with('_'));
             if found.is_empty() && must_match {
                 return Err(missing("topic", text, &names).into());
             }
@@ -168,7 +170,7 @@ impl SyncArguments {
         }
         Ok(SyncOptions {
             mapping: Mapping {
-                is_raw: self.selection.raw,
+                is_raw: self.raw,
                 columns: self.columns.clone(),
             },
             commit_interval: self.commit_interval,
@@ -218,6 +220,8 @@ async fn sync(session: &Session, arguments: &SyncArguments) -> Done {
             // The first signal lets each table commit, and the second does not.
             (_, status) = signals.next() => if run.stop_status.replace(Some(status)).is_some() {
                 return Err(Failure::stopped(status));
+            } else {
+                run.note("Committing the last rows. Another signal stops at once, and loses nothing.");
             },
             found = &mut discovery, if !arguments.until_end && run.stop_status.get().is_none() => {
                 running.extend(found.into_iter().filter(|topic| known.insert(topic.clone())).map(|topic| run.sync(topic)));
@@ -326,11 +330,18 @@ async fn verify(session: &Session, selection: &Selection) -> Done {
         .await
         .map_err(Failure::undecided)?;
     let mut unknown = Vec::new();
-    for topic in selection.find(session, true).await? {
-        let verdict = match worker.verify(&topic, selection.raw).await {
+    let topics = selection.find(session, true).await.map_err(|failure| {
+        if failure.is_unreachable() {
+            failure
+        } else {
+            failure.with_status(session::UNDECIDED)
+        }
+    });
+    for topic in topics? {
+        let verdict = match worker.verify(&topic).await {
             Ok(verdict) => verdict,
             Err(error) => {
-                unknown.push(format!("{topic} was not compared: {}", with_remedy(&error)));
+                unknown.push(format!("{topic} was not compared: {error}"));
                 continue;
             }
         };

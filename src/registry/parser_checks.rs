@@ -7,6 +7,7 @@ use crate::format::{Budget, Check, Direction, Validation};
 use crate::payload::PayloadError;
 use crate::records::SchemaFields;
 use crate::schema::{Definition, Parsed, SchemaType};
+use crate::typed::{Shape, Tape, Token};
 use crate::{Registry, Request};
 
 pub(crate) fn definition(kind: SchemaType, text: &str) -> Definition {
@@ -51,12 +52,45 @@ pub fn schemas(input: &[u8]) {
 }
 
 fn decode(codec: &Codec, payload: &[u8]) -> Result<(), PayloadError> {
+    let mut tape = Tape::default();
+    if let Ok(shape) = codec.decode_typed(None, payload, &mut tape) {
+        let mut tokens = tape.tokens.iter();
+        assert!(
+            follows(&shape, &mut tokens) && tokens.len() == 0,
+            "{tape:?} has the shape {shape:?}"
+        );
+    }
     let json = codec.decode(None, payload)?;
     assert!(
         serde_json::from_str::<IgnoredAny>(&json).is_ok() && !json.contains('\n'),
         "{json}"
     );
     Ok(())
+}
+
+/// Whether the next tokens are one value of a shape.
+fn follows(shape: &Shape, tokens: &mut std::slice::Iter<'_, Token>) -> bool {
+    match (shape, tokens.next()) {
+        (_, Some(Token::Null)) => true,
+        (Shape::Struct(members), Some(Token::Struct)) => {
+            members.iter().all(|member| follows(&member.shape, tokens))
+        }
+        (Shape::List(element), Some(Token::Entries(count))) => {
+            (0..*count).all(|_| follows(element, tokens))
+        }
+        (Shape::Map(shapes), Some(Token::Entries(count))) => (0..*count).all(|_| {
+            tokens.as_slice().first() != Some(&Token::Null)
+                && shapes.iter().all(|shape| follows(shape, tokens))
+        }),
+        (Shape::Decimal { .. }, Some(Token::Bytes { start, end })) => end - start == 16,
+        (Shape::String | Shape::Json | Shape::Binary, Some(Token::Bytes { .. })) => true,
+        (Shape::Float | Shape::Double, Some(Token::Float(_))) => true,
+        (Shape::Boolean | Shape::Int | Shape::Date, Some(Token::Integer(number))) => {
+            i32::try_from(*number).is_ok()
+        }
+        (Shape::Long | Shape::Instant | Shape::LocalTime, Some(Token::Integer(_))) => true,
+        _ => false,
+    }
 }
 
 fn print_and_compare(kind: SchemaType, text: &str, other: &str) {

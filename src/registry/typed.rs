@@ -152,7 +152,7 @@ pub struct Tape {
     pub entries: usize,
     /// Whether the record has more than the tokens show, such as undeclared fields.
     pub is_partial: bool,
-    /// The first JSON value that is null here because it has another type.
+    /// The first value that is null here because it does not fit its column.
     pub mismatch: Option<PayloadError>,
 }
 
@@ -188,6 +188,13 @@ impl Tape {
         }
         self.append(bytes);
         Ok(())
+    }
+
+    /// Notes a value that does not fit its column, and returns the token for it.
+    pub(crate) fn omit(&mut self, reason: impl FnOnce() -> PayloadError) -> Token {
+        self.is_partial = true;
+        self.mismatch.get_or_insert_with(reason);
+        Token::Null
     }
 
     pub(crate) fn push_text(&mut self, text: impl Display) -> Result<()> {

@@ -12,7 +12,7 @@ use crate::manifest::DataFile;
 use crate::table::Table;
 
 /// The most days with rows in memory.
-const BATCHES_MAX: usize = 1_024;
+const BATCHES_MAX: usize = 8_192;
 
 /// The memory of a worker. Half is for rows, a quarter for fetches, and a quarter for a compaction.
 pub(crate) struct Memory {
@@ -95,25 +95,30 @@ impl<'a> Buffer<'a> {
             || self.batches.len() > BATCHES_MAX
     }
 
-    /// Writes the largest batch to a file. Returns `false` if there is none.
-    pub(crate) async fn write_largest(&mut self, table: &Table<'_>) -> Result<bool> {
+    pub(crate) async fn write_largest(&mut self, table: &Table<'_>) -> Result<()> {
         let largest = self
             .batches
             .iter()
             .max_by_key(|(_, batch)| batch.bytes)
             .map(|(day, _)| *day);
-        let Some((day, batch)) = largest.and_then(|day| self.batches.remove_entry(&day)) else {
-            return Ok(false);
-        };
+        match largest.and_then(|day| self.batches.remove_entry(&day)) {
+            Some((day, batch)) => self.write(table, day, batch).await,
+            None => Ok(()),
+        }
+    }
+
+    async fn write(&mut self, table: &Table<'_>, day: Option<i32>, batch: Batch) -> Result<()> {
         let bytes = batch.bytes;
         self.files
             .push(table.write_data(day, encode(&table.layout, batch)?).await?);
         self.set_bytes(self.bytes - bytes);
-        Ok(true)
+        Ok(())
     }
 
     pub(crate) async fn write_all(&mut self, table: &Table<'_>) -> Result<()> {
-        while self.write_largest(table).await? {}
+        while let Some((day, batch)) = self.batches.pop_first() {
+            self.write(table, day, batch).await?;
+        }
         Ok(())
     }
 }

@@ -21,6 +21,7 @@ use crate::schema::Primitive;
 
 /// About this many levels are converted at a time.
 const CHUNK_LEVELS: usize = 4_096;
+const CHUNK_BYTES: usize = 256 << 10;
 /// The length of a string's bounds, which each manifest entry repeats.
 const BOUND_BYTES_MAX: usize = 24;
 /// Only this many columns have metrics, as in Java's library.
@@ -303,6 +304,22 @@ impl DataFileReader {
         self.0.metadata().file_metadata().num_rows().unsigned_abs()
     }
 
+    /// Returns the size of its values without compression and dictionaries.
+    pub(crate) fn plain_bytes(&self) -> u64 {
+        let columns = self
+            .0
+            .metadata()
+            .row_groups()
+            .iter()
+            .flat_map(|group| group.columns());
+        let size = |column: &ColumnChunkMetaData| {
+            column
+                .uncompressed_size()
+                .max(column.unencoded_byte_array_data_bytes().unwrap_or(0))
+        };
+        columns.map(|column| size(column).unsigned_abs()).sum()
+    }
+
     /// Whether it has exactly the columns of a layout.
     pub(crate) fn has_layout(&self, layout: &Layout) -> bool {
         let fields = layout.nodes.iter().map(element).collect::<Result<Vec<_>>>();
@@ -384,20 +401,22 @@ fn read<T: DataType>(
     push: impl Fn(&mut Column, &T::T),
 ) -> Result<()> {
     // A value can have megabytes.
-    const ROWS: usize = 256;
+    const ROWS: usize = 4;
     let mut values = Vec::new();
+    let mut chunk = Column::default();
     loop {
-        let mut chunk = Column::default();
         let (rows, ..) = reader.read_records(
             ROWS,
             Some(&mut chunk.definitions),
             Some(&mut chunk.repetitions),
             &mut values,
         )?;
-        if rows == 0 {
-            return Ok(());
-        }
         values.drain(..).for_each(|value| push(&mut chunk, &value));
-        visit(chunk)?;
+        if rows == 0 {
+            return visit(chunk);
+        }
+        if chunk.bytes.len() >= CHUNK_BYTES || chunk.definitions.len() >= CHUNK_LEVELS {
+            visit(std::mem::take(&mut chunk))?;
+        }
     }
 }

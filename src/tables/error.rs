@@ -40,7 +40,12 @@ impl From<ClientError> for TableError {
             ClientError::Refused {
                 code: ErrorCode::OffsetOutOfRange,
                 message: Some(reason),
-            } => TableError::Gap(reason.trim_end_matches("; seek to continue").to_owned()),
+            } => TableError::Gap(
+                reason
+                    .trim_end_matches("; seek to continue")
+                    .trim_end_matches(", and auto.offset.reset=none")
+                    .to_owned(),
+            ),
             ClientError::Undecided(_) => TableError::Unavailable(message),
             _ if error.is_retriable() => TableError::Unavailable(message),
             _ => TableError::Invalid(message),

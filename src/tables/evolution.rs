@@ -56,12 +56,29 @@ pub(crate) fn match_members(fields: &[Field], members: &[Member]) -> Vec<Option<
             }
         }
     }
+    // Catalogs replace comments. The columns that every table has come last, and have the first choice.
+    for (index, member) in members.iter().enumerate().rev() {
+        if positions[index].is_none() {
+            let name = plain_name(&member.name);
+            let is_named = |field: &Field| {
+                field.name == name
+                    && sources(field).is_empty()
+                    && fits(&field.kind, &member.shape, true)
+            };
+            positions[index] = fields
+                .iter()
+                .position(is_named)
+                .filter(|position| !positions.contains(&Some(*position)));
+        }
+    }
     positions
 }
 
 /// Adds and promotes columns. `last_id` is the highest field id that the table has ever used.
 pub(crate) fn extend(fields: &mut Vec<Field>, members: &[Member], last_id: &mut i32) {
     for (member, position) in members.iter().zip(match_members(fields, members)) {
+        let has_foreign_comment =
+            position.is_some_and(|position| sources(&fields[position]).is_empty());
         let position = position.unwrap_or_else(|| {
             *last_id += 1;
             fields.push(Field {
@@ -86,7 +103,7 @@ pub(crate) fn extend(fields: &mut Vec<Field>, members: &[Member], last_id: &mut 
             own.filter(|identity| !sources(field).contains(identity))
                 .cloned(),
         );
-        if known.len() > count {
+        if known.len() > count && !has_foreign_comment {
             field.doc = Some(format!("{SOURCES}{}", serde_json::Value::from(known)));
         }
         widen(&mut field.kind, &member.shape, last_id);
@@ -148,20 +165,27 @@ fn widen(kind: &mut Type, shape: &Shape, last_id: &mut i32) {
     }
 }
 
-/// Returns a name that every engine accepts. Most of them ignore case.
-fn free_name(fields: &[Field], wanted: &str) -> String {
-    let mut base = wanted.replace(|letter: char| !letter.is_ascii_alphanumeric(), "_");
+/// Returns a name that every engine accepts.
+fn plain_name(wanted: &str) -> String {
+    let name = wanted.replace(|letter: char| !letter.is_alphanumeric(), "_");
     // Spark has metadata columns such as `_file` and `_partition`.
-    if !base.starts_with(|letter: char| letter.is_ascii_alphabetic()) {
-        base.insert(0, 'f');
+    if name.starts_with(char::is_alphabetic) {
+        name
+    } else {
+        format!("f{name}")
     }
+}
+
+/// Most engines ignore case.
+fn free_name(fields: &[Field], wanted: &str) -> String {
+    let base = plain_name(wanted);
     let numbered = (2..).map(|number| format!("{base}_{number}"));
     let mut names = std::iter::once(base.clone()).chain(numbered);
     names
         .find(|name| {
             fields
                 .iter()
-                .all(|field| !field.name.eq_ignore_ascii_case(name))
+                .all(|field| field.name.to_lowercase() != name.to_lowercase())
         })
         .unwrap_or_default()
 }
@@ -209,6 +233,17 @@ mod tests {
         renamed.identities.push("a".to_owned());
         let [first, last] = ["a", "b"].map(|name| [Member::new(name, Shape::Int)]);
         assert_eq!(evolve(&[&first, &[renamed], &last]), [r#"1 a "int""#]);
+    }
+
+    #[test]
+    fn a_column_with_another_comment_is_found_by_its_name() {
+        let members = [Member::new("a b", Shape::Int)];
+        let mut fields = Vec::new();
+        extend(&mut fields, &members, &mut 0);
+        fields[0].doc = Some("A user's comment".to_owned());
+        let before = fields.clone();
+        extend(&mut fields, &members, &mut 1);
+        assert_eq!(fields, before);
     }
 
     #[test]

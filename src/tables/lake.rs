@@ -46,6 +46,7 @@ const STORE_KEYS: [(&str, &str); 11] = [
     ("adls.account-key", "azure.account.key"),
     ("adls.sas-token", "azure.sas.token"),
 ];
+const SESSION_TOKEN: &str = "s3.session-token";
 const STORAGE: &str = "rsm.config.storage.";
 const CREDENTIALS: &str = "milena.tier.credentials";
 
@@ -109,7 +110,7 @@ impl Lake {
             },
         };
         let location = location.strip_prefix("file://").unwrap_or(location);
-        let warehouse = if location.contains("://") {
+        let warehouse = if location.contains(":/") {
             open_bucket(location, &value, &outside)?
         } else {
             open_directory(location.into(), &outside.blocking, may_create).await?
@@ -128,6 +129,7 @@ fn check_keys(properties: &[(String, String)]) -> Result<()> {
         CATALOG_KEYS
             .into_iter()
             .chain(STORE_KEYS.map(|(name, _)| name))
+            .chain([SESSION_TOKEN])
     };
     let broker = broker_table();
     for (key, value) in properties {
@@ -191,6 +193,24 @@ async fn open_directory(path: PathBuf, blocking: &Blocking, may_create: bool) ->
     ))
 }
 
+/// Returns the keys that select a bucket, without [`STORAGE`].
+fn bucket_keys<'a>(scheme: &str, authority: &'a str) -> Result<Vec<(&'static str, &'a str)>> {
+    let azure = authority
+        .split_once('@')
+        .and_then(|(container, host)| Some((container, host.split_once('.')?.0)));
+    match (scheme, azure) {
+        ("s3" | "s3a", _) => Ok(vec![("s3.bucket.name", authority)]),
+        ("gs", _) => Ok(vec![("gcs.bucket.name", authority)]),
+        ("abfs" | "abfss", Some((container, account))) => Ok(vec![
+            ("azure.container.name", container),
+            ("azure.account.name", account),
+        ]),
+        _ => Err(invalid(
+            "the warehouse must be a directory, s3://BUCKET/PATH, gs://BUCKET/PATH or abfss://CONTAINER@ACCOUNT.dfs.core.windows.net/PATH",
+        )),
+    }
+}
+
 fn open_bucket(
     url: &str,
     value: &dyn Fn(&str) -> Option<String>,
@@ -198,23 +218,19 @@ fn open_bucket(
 ) -> Result<Warehouse> {
     let (scheme, rest) = url.split_once("://").unwrap_or_default();
     let (authority, prefix) = rest.split_once('/').unwrap_or((rest, ""));
-    let azure = authority
-        .split_once('@')
-        .and_then(|(container, host)| Some((container, host.split_once('.')?.0)));
-    let bucket = match (scheme, azure) {
-        ("s3" | "s3a", _) => vec![("s3.bucket.name", authority)],
-        ("gs", _) => vec![("gcs.bucket.name", authority)],
-        ("abfs" | "abfss", Some((container, account))) => vec![
-            ("azure.container.name", container),
-            ("azure.account.name", account),
-        ],
-        _ => {
-            return Err(invalid(
-                "the warehouse must be a directory, s3://BUCKET/PATH, gs://BUCKET/PATH or abfss://CONTAINER@ACCOUNT.dfs.core.windows.net/PATH",
-            ));
-        }
+    let bucket = bucket_keys(scheme, authority)?;
+    // Only the credentials of the environment can have a token.
+    let has_token = value(SESSION_TOKEN).is_some();
+    let variable = |name: &str| match name {
+        "AWS_ACCESS_KEY_ID" if has_token => value("s3.access-key-id"),
+        "AWS_SECRET_ACCESS_KEY" if has_token => value("s3.secret-access-key"),
+        "AWS_SESSION_TOKEN" if has_token => value(SESSION_TOKEN),
+        _ => std::env::var(name).ok().filter(|text| !text.is_empty()),
     };
-    let variable = |name: &str| std::env::var(name).ok().filter(|text| !text.is_empty());
+    let value = |key: &str| {
+        value(key)
+            .filter(|_| !has_token || !["s3.access-key-id", "s3.secret-access-key"].contains(&key))
+    };
     let has_credentials = STORE_KEYS[4..].iter().any(|(name, key)| {
         !key.ends_with(".url")
             && (value(name).is_some() || value(&format!("{STORAGE}{key}")).is_some())
@@ -238,7 +254,7 @@ fn open_bucket(
                         "AWS_ACCESS_KEY_ID"
                     };
                     variable(name)
-                        .filter(|_| azure.is_none())
+                        .filter(|_| !scheme.starts_with("abfs"))
                         .map(|_| "environment".to_owned())
                 }
                 (_, "s3.region") => {

@@ -138,6 +138,7 @@ impl Table<'_> {
         let mut readers = Vec::new();
         let mut layout = None;
         let mut bytes = 0;
+        let mut plain_bytes = 0;
         for file in files.take(JOINED_FILES_MAX) {
             bytes += file.file_size_in_bytes;
             if bytes > bytes_max {
@@ -147,6 +148,11 @@ impl Table<'_> {
                 &file.file_path,
                 self.lake.warehouse.get(&file.file_path).await?,
             )?;
+            // Values that fit the dictionaries of small files may not fit that of a large one.
+            plain_bytes += reader.plain_bytes();
+            if plain_bytes > 3 * bytes_max {
+                break;
+            }
             if readers.is_empty() {
                 let mut layouts = self
                     .metadata()

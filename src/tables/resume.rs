@@ -19,11 +19,10 @@ pub(crate) type Bounds = BTreeMap<i32, (i64, i64)>;
 pub(crate) async fn bounds(consumer: &Consumer, partitions: &[TopicPartition]) -> Result<Bounds> {
     let starts = consumer.beginning_offsets(partitions).await?;
     let ends = consumer.end_offsets(partitions).await?;
-    // Retention may have moved the start since, but never beyond the end.
-    Ok(starts
-        .iter()
-        .filter_map(|(name, start)| Some((name.partition, (start.0, ends.get(name)?.0))))
-        .collect())
+    let pair = |(name, start): (&TopicPartition, &Offset)| {
+        Some((name.partition, (start.0, ends.get(name)?.0)))
+    };
+    Ok(starts.iter().filter_map(pair).collect())
 }
 
 /// Describes why a partition with these bounds cannot continue at `next`.
@@ -52,8 +51,20 @@ impl<T: Transport> Worker<T> {
         accept: &dyn Fn(String) -> Result<()>,
     ) -> Result<Progress> {
         let is_new = committed.partitions.is_empty();
-        let continues = !is_new
-            && (committed.source == source.ids || self.is_copy(source, bounds, committed).await?);
+        let has_partitions = committed
+            .partitions
+            .keys()
+            .all(|index| bounds.contains_key(index));
+        let last_rows = self.compare_last_rows(source, bounds, committed).await?;
+        // A promoted mirror has other ids.
+        let is_copy =
+            has_partitions && !last_rows.is_empty() && last_rows.values().all(|is_equal| *is_equal);
+        let continues = !is_new && (committed.source == source.ids || is_copy);
+        if continues && !has_partitions {
+            return Err(TableError::Unavailable(
+                "the source lists fewer partitions than the table has".to_owned(),
+            ));
+        }
         if !(is_new || continues) {
             let (cluster, id) = &committed.source;
             accept(format!(
@@ -71,22 +82,16 @@ impl<T: Transport> Worker<T> {
                     .copied()
                     .unwrap_or(Position::at(0));
             }
-            if let Some(gap) = gap(*index, position.next_offset, (*start, *end)) {
+            // A log that has returned from a backup can reuse its leader epochs.
+            let replaced = position
+                .last_row
+                .filter(|_| last_rows.get(index) == Some(&false));
+            let replaced = replaced.map(|(offset, _)| format!("partition {index} was truncated: it has another record at offset {offset} than the table"));
+            if let Some(gap) = gap(*index, position.next_offset, (*start, *end)).or(replaced) {
                 accept(gap)?;
                 position = Position::at(position.next_offset.min(*end).max(*start));
             }
             partitions.insert(*index, position);
-        }
-        // A broker with old metadata would make the table forget a partition, and later copy it again.
-        if continues
-            && committed
-                .partitions
-                .keys()
-                .any(|index| !partitions.contains_key(index))
-        {
-            return Err(TableError::Unavailable(
-                "the source lists fewer partitions than the table has".to_owned(),
-            ));
         }
         Ok(Progress {
             source: source.ids.clone(),
@@ -94,46 +99,51 @@ impl<T: Transport> Worker<T> {
         })
     }
 
-    /// Whether a topic with other ids is a copy of the table's source, such as a promoted mirror: it has
-    /// the last row of some partition, and no other record in the place of one.
-    async fn is_copy(&self, source: &Source, bounds: &Bounds, progress: &Progress) -> Result<bool> {
-        let consumer = self.consumer(true)?;
-        let mut has_match = false;
-        for partition in &source.partitions {
-            let row = progress
-                .partitions
-                .get(&partition.partition)
-                .and_then(|position| position.last_row);
-            let is_present = |(offset, _): &(i64, u32)| {
-                bounds
-                    .get(&partition.partition)
-                    .is_some_and(|(start, end)| (start..end).contains(&offset))
-            };
-            let Some(row) = row.filter(is_present) else {
-                continue;
-            };
-            consumer.assign([partition.clone()]).await?;
-            consumer.seek(partition, Offset(row.0)).await?;
-            let deadline = Instant::now() + STALL_TIME;
-            // Retention or compaction may have removed it.
-            while consumer.position(partition).await?.0 <= row.0 {
-                match consumer
-                    .poll(POLL_TIME)
-                    .await?
-                    .iter()
-                    .find(|record| record.offset.0 == row.0)
-                {
-                    Some(record) if fingerprint(record) == row => has_match = true,
-                    Some(_) => return Ok(false),
-                    None if Instant::now() > deadline => return Err(stalled()),
-                    None => {}
+    /// Returns for each partition whether its record at the offset of the table's last row equals that
+    /// row. Omits those that have no record there, as after retention or compaction.
+    async fn compare_last_rows(
+        &self,
+        source: &Source,
+        bounds: &Bounds,
+        progress: &Progress,
+    ) -> Result<BTreeMap<i32, bool>> {
+        let last_row = |name: &TopicPartition| {
+            let row = progress.partitions.get(&name.partition)?.last_row?;
+            let (start, end) = bounds.get(&name.partition)?;
+            (*start..*end).contains(&row.0).then(|| (name.clone(), row))
+        };
+        let mut pending = BTreeMap::from_iter(source.partitions.iter().filter_map(last_row));
+        let mut results = BTreeMap::new();
+        let consumer = self.consumer("earliest", 16 << 10)?;
+        consumer.assign(pending.keys().cloned()).await?;
+        for (name, (offset, _)) in &pending {
+            consumer.seek(name, Offset(*offset)).await?;
+        }
+        let mut deadline = Instant::now() + STALL_TIME;
+        while !pending.is_empty() {
+            for record in consumer.poll(POLL_TIME).await? {
+                let row = progress
+                    .partitions
+                    .get(&record.partition)
+                    .and_then(|position| position.last_row);
+                if let Some(row) = row.filter(|(offset, _)| *offset == record.offset.0) {
+                    results.insert(record.partition, fingerprint(&record) == row);
                 }
             }
+            for (name, (position, _)) in consumer.positions().await? {
+                if pending
+                    .get(&name)
+                    .is_some_and(|(offset, _)| position.0 > *offset)
+                {
+                    pending.remove(&name);
+                    consumer.pause(&[name]).await?;
+                    deadline = Instant::now() + STALL_TIME;
+                }
+            }
+            if Instant::now() > deadline {
+                return Err(stalled());
+            }
         }
-        Ok(has_match
-            && progress
-                .partitions
-                .keys()
-                .all(|index| bounds.contains_key(index)))
+        Ok(results)
     }
 }

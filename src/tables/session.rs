@@ -1,6 +1,7 @@
-//! Reads a topic from the offsets in its table, and commits the rows, until anything fails.
+//! Turns the records of a reader into rows and commits them, until anything fails.
 //!
-//! Invariant: between polls, the buffer has exactly the records from `committed` up to `read`.
+//! Invariant: between polls, the buffer has exactly the records from `committed` up to the reader's
+//! positions.
 
 use std::time::Duration;
 
@@ -9,15 +10,15 @@ use tokio::time::Instant;
 use crate::buffer::Buffer;
 use crate::error::{Result, TableError};
 use crate::maintenance::ORPHAN_AGE_MS;
-use crate::progress::{Position, Progress};
-use crate::resume::{Bounds, bounds, gap};
+use crate::progress::Progress;
+use crate::reader::{Reader, Rejection};
 use crate::rows::{self, RowBuilder};
 use crate::sync::{Event, SyncOptions};
 use crate::table::Table;
-use crate::worker::{POLL_TIME, STALL_TIME, Source, Worker, stalled};
-use milena_client::{Consumer, OffsetAndMetadata};
+use crate::worker::{Worker, stalled};
+use milena_client::OffsetAndMetadata;
 use milena_registry::client::Transport;
-use milena_wire::model::{LeaderEpoch, Offset, Timestamp, TopicPartition};
+use milena_wire::model::{Offset, Timestamp, TopicPartition};
 use milena_wire::record::ConsumerRecord;
 
 /// The number of files from which they are committed early.
@@ -30,13 +31,9 @@ pub(crate) struct Session<'a, T> {
     options: &'a SyncOptions,
     report: &'a dyn Fn(Event<'_>),
     table: Table<'a>,
-    source: Source,
-    /// Those at the start of the session.
-    bounds: Bounds,
-    consumer: Consumer,
+    reader: Reader,
     rows: RowBuilder<'a, T>,
     committed: Progress,
-    read: Progress,
     buffer: Buffer<'a>,
     undecodable: u64,
     next_orphan_removal: Instant,
@@ -50,12 +47,9 @@ impl<'a, T: Transport> Session<'a, T> {
         report: &'a dyn Fn(Event<'_>),
     ) -> Result<Self> {
         let source = worker.describe(topic).await?;
-        let consumer = worker.consumer(options.skips_gaps)?;
         let mut table = worker.lake.table_for_writing(topic).await?;
-        let declared = table.declare(options.mapping.columns.as_deref()).await?;
+        let mapping = table.adopt_mapping(&options.mapping).await?;
         let committed = Progress::of(table.metadata())?;
-        // They must be newer than the table's offsets, which another worker may be raising.
-        let bounds = bounds(&consumer, &source.partitions).await?;
         let accept = |gap: String| {
             if !options.skips_gaps {
                 return Err(TableError::Gap(gap));
@@ -63,155 +57,103 @@ impl<'a, T: Transport> Session<'a, T> {
             report(Event::Skipped(&gap));
             Ok(())
         };
-        let read = worker.resume(&source, &bounds, &committed, &accept).await?;
-        consumer.assign(source.partitions.clone()).await?;
-        for (index, position) in &read.partitions {
-            let partition = TopicPartition::new(topic, *index);
-            consumer
-                .seek_with_epoch(
-                    &partition,
-                    Offset(position.next_offset),
-                    LeaderEpoch(position.leader_epoch),
-                )
-                .await?;
-        }
+        let reader = Reader::open(worker, source, &committed, &accept).await?;
         let metadata = table.metadata();
         let committed_at = metadata
             .current()
             .map(|snapshot| Timestamp(snapshot.timestamp_ms));
         report(Event::Opened {
             location: &metadata.location,
-            offsets: read.offsets(),
+            offsets: reader.read.offsets(),
             committed_at,
         });
         Ok(Session {
-            rows: RowBuilder::new(
-                (!options.mapping.is_raw).then_some(&worker.decoder),
-                declared,
-            ),
+            rows: mapping.builder(&worker.decoder)?,
             buffer: Buffer::new(&worker.memory),
             worker,
             topic,
             options,
             report,
             table,
-            source,
-            bounds,
-            consumer,
+            reader,
             committed,
-            read,
             undecodable: 0,
             next_orphan_removal: Instant::now(),
         })
     }
 
     pub(crate) async fn run(&mut self, is_stopping: &dyn Fn() -> bool) -> Result<()> {
-        let mut commit_at = Instant::now() + self.options.commit_interval;
-        let mut stalled_at = Instant::now() + STALL_TIME;
+        let SyncOptions {
+            commit_interval,
+            until_end,
+            ..
+        } = *self.options;
+        let mut commit_at = Instant::now() + commit_interval;
         let mut remaining = u64::MAX;
         loop {
-            self.poll().await?;
+            match self.reader.poll().await? {
+                Ok(records) => self.add_all(&records).await?,
+                Err(rejection) => self.handle_gap(rejection).await?,
+            }
             let mut has_caught_up = false;
             if remaining > 0 {
-                let before = std::mem::replace(&mut remaining, self.remaining().await?);
+                remaining = self.reader.remaining().await?;
                 (self.report)(Event::Reading { remaining });
                 has_caught_up = remaining == 0;
-                if remaining < before {
-                    stalled_at = Instant::now() + STALL_TIME;
-                }
             }
-            let is_stalled = self.options.until_end && Instant::now() > stalled_at;
-            let is_last = is_stopping() || self.options.until_end && has_caught_up;
-            if is_last
-                || is_stalled
-                || has_caught_up
-                || Instant::now() >= commit_at
-                || self.buffer.files.len() >= FILES_MAX
-            {
+            let is_last = is_stopping() || until_end && has_caught_up;
+            let is_stalled = !is_last && self.reader.is_stalled(until_end).await?;
+            let is_due = Instant::now() >= commit_at || self.buffer.files.len() >= FILES_MAX;
+            if is_last || is_stalled || has_caught_up || is_due {
+                self.reader.note_positions().await?;
                 self.commit().await?;
-                commit_at = Instant::now() + self.options.commit_interval;
+                commit_at = Instant::now() + commit_interval;
             }
             if is_last {
                 return Ok(());
             }
-            if is_stalled {
+            if is_stalled && until_end {
                 return Err(TableError::Invalid(stalled().to_string()));
+            } else if is_stalled {
+                return Err(stalled());
             }
             // A poll with buffered records does not wait, and the other tables share this thread.
             tokio::task::yield_now().await;
         }
     }
 
-    async fn poll(&mut self) -> Result<()> {
-        let records = match self
-            .consumer
-            .poll(POLL_TIME)
-            .await
-            .map_err(TableError::from)
-        {
-            Err(TableError::Gap(reason)) => return Err(self.explain_gap(reason).await?),
-            result => result?,
-        };
+    async fn add_all(&mut self, records: &[ConsumerRecord]) -> Result<()> {
         for run in records.chunk_by(|one, next| one.partition == next.partition) {
             for (count, record) in run.iter().enumerate() {
                 if let Err(error) = self.add(record).await {
                     if matches!(error, TableError::Schema(_)) {
                         // The records before it keep their typed columns if the user then chooses raw ones.
-                        self.note_read(&run[..count]);
-                        self.commit_read().await?;
+                        self.reader.note(&run[..count]);
+                        self.commit().await?;
                     }
                     return Err(error);
                 }
             }
-            self.note_read(run);
+            self.reader.note(run);
         }
         Ok(())
     }
 
-    fn note_read(&mut self, run: &[ConsumerRecord]) {
-        self.read.partitions.extend(
-            run.last()
-                .map(|last| (last.partition, Position::after(last))),
-        );
-    }
-
-    /// Returns the error for an offset that the source has rejected.
-    async fn explain_gap(&mut self, reason: String) -> Result<TableError> {
-        let bounds = bounds(&self.consumer, &self.source.partitions).await?;
-        self.check_source().await?;
-        let deleted = bounds.iter().find_map(|(index, (start, _))| {
-            gap(
-                *index,
-                self.read.partitions.get(index)?.next_offset,
-                (*start, i64::MAX),
-            )
-        });
-        Ok(match deleted {
+    async fn handle_gap(&mut self, rejection: Rejection) -> Result<()> {
+        self.reader.check_source(self.worker, self.topic).await?;
+        match rejection {
             // A new table starts wherever its topic does.
-            Some(_) if self.committed.partitions.is_empty() => TableError::Overtaken,
-            // The buffer has the only copy of its records.
-            Some(gap) => self.commit_read().await.map(|()| TableError::Gap(gap))?,
-            None => TableError::Gap(reason),
-        })
-    }
-
-    /// Moves `read` past the markers and aborted records that the consumer has skipped.
-    async fn note_positions(&mut self) -> Result<()> {
-        for (name, (offset, epoch)) in self.consumer.positions().await? {
-            if let Some(position) = self.read.partitions.get_mut(&name.partition) {
-                position.next_offset = offset.0;
-                position.leader_epoch = epoch.0;
+            Rejection::Deleted(_) if self.committed.partitions.is_empty() => {
+                Err(TableError::Overtaken)
             }
+            Rejection::Deleted(gap) | Rejection::Truncated(gap) if self.options.skips_gaps => {
+                (self.report)(Event::Skipped(&gap));
+                self.reader.skip_gaps().await
+            }
+            // The buffer has the only copy of its records.
+            Rejection::Deleted(gap) => self.commit().await.and(Err(TableError::Gap(gap))),
+            Rejection::Truncated(gap) => Err(TableError::Gap(gap)),
         }
-        Ok(())
-    }
-
-    async fn remaining(&mut self) -> Result<u64> {
-        self.note_positions().await?;
-        let positions = self.read.partitions.values().zip(self.bounds.values());
-        Ok(positions
-            .map(|(position, (_, end))| u64::try_from(end - position.next_offset).unwrap_or(0))
-            .sum())
     }
 
     async fn add(&mut self, record: &ConsumerRecord) -> Result<()> {
@@ -249,26 +191,9 @@ impl<'a, T: Transport> Session<'a, T> {
         Ok(())
     }
 
-    /// Records have no topic id, so only this shows that they are not from a successor. Returns the
-    /// number of partitions.
-    async fn check_source(&self) -> Result<usize> {
-        let source = self.worker.describe(self.topic).await?;
-        if source.ids != self.source.ids {
-            return Err(TableError::Unavailable(
-                "the topic has been replaced".to_owned(),
-            ));
-        }
-        Ok(source.partitions.len())
-    }
-
     async fn commit(&mut self) -> Result<()> {
-        self.note_positions().await?;
-        self.commit_read().await
-    }
-
-    async fn commit_read(&mut self) -> Result<()> {
-        let partitions = self.check_source().await?;
-        let has_changed = self.read != self.committed;
+        let has_grown = self.reader.check_source(self.worker, self.topic).await?;
+        let has_changed = self.reader.read != self.committed;
         if has_changed {
             self.append().await?;
             self.publish().await;
@@ -282,7 +207,7 @@ impl<'a, T: Transport> Session<'a, T> {
                 )))),
             }
         }
-        if partitions > self.source.partitions.len() {
+        if has_grown {
             return Err(TableError::Overtaken);
         }
         Ok(())
@@ -300,10 +225,10 @@ impl<'a, T: Transport> Session<'a, T> {
             return Err(TableError::Overtaken);
         }
         self.table
-            .append(&self.buffer.files, &self.committed, &self.read)
+            .append(&self.buffer.files, &self.committed, &self.reader.read)
             .await?;
         self.rows.unbind();
-        self.committed = self.read.clone();
+        self.committed = self.reader.read.clone();
         self.worker.decoder.forget_failures();
         Ok(())
     }

@@ -7,6 +7,7 @@ use tokio::time::Instant;
 
 use crate::buffer::Memory;
 use crate::error::{Result, TableError};
+use crate::mapping::Mapping;
 use crate::progress::Offsets;
 use crate::session::Session;
 use crate::worker::Worker;
@@ -17,15 +18,6 @@ const BACKOFF_MIN: Duration = Duration::from_millis(250);
 const BACKOFF_MAX: Duration = Duration::from_secs(30);
 /// A run that ends by itself gives up after this many failures without a commit between them.
 const FAILURES_MAX: u32 = 6;
-
-/// How values become columns.
-#[derive(Debug, Clone, Default, PartialEq)]
-pub struct Mapping {
-    /// Whether schema ids are ignored.
-    pub is_raw: bool,
-    /// The declarations of columns for JSON without a schema. They replace those that the table has.
-    pub columns: Option<String>,
-}
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct SyncOptions {

@@ -24,7 +24,6 @@ use crate::schema::Schema;
 use milena_registry::typed::{Member, Shape};
 
 const MAPPING_VERSION: &str = "milena.mapping.version";
-const COLUMNS: &str = "milena.columns";
 const TOPIC: &str = "milena.topic";
 /// How often a commit is planned again after a conflict with another engine.
 const ATTEMPTS_MAX: usize = 10;
@@ -163,9 +162,7 @@ impl<'a> Table<'a> {
                 _ => None,
             });
         let Some(spec) = spec else {
-            return invalid(
-                "has lost the column kafka_timestamp, its comment, or the partitioning by its days",
-            );
+            return invalid("has lost the column kafka_timestamp, or the partitioning by its days");
         };
         let layout = Rc::new(Layout::new(fields)?);
         Ok(Table {
@@ -266,23 +263,6 @@ impl<'a> Table<'a> {
             .await?;
         }
         Err(contended())
-    }
-
-    /// Stores new declarations of columns, and returns the shape of the current ones.
-    pub(crate) async fn declare(&mut self, columns: Option<&str>) -> Result<Option<Shape>> {
-        let stored = self
-            .metadata()
-            .properties
-            .get(COLUMNS)
-            .map_or("", String::as_str);
-        let shape = crate::declared::shape(columns.unwrap_or(stored))?;
-        if let Some(columns) = columns.filter(|columns| *columns != stored) {
-            let updates = Properties::from([(COLUMNS.to_owned(), columns.to_owned())]);
-            if !self.commit(vec![Update::SetProperties { updates }]).await? {
-                return Err(TableError::Overtaken);
-            }
-        }
-        Ok(shape)
     }
 
     /// Returns the start of the names of all files that workers write for this table.

@@ -12,11 +12,12 @@ use tokio::time::Instant;
 use crate::columns::{Batch, Column, Layout, Leaf};
 use crate::data_file::DataFileReader;
 use crate::error::{Result, TableError};
+use crate::mapping::Mapping;
 use crate::progress::Progress;
-use crate::rows::{RowBuilder, own_columns};
+use crate::resume::{bounds, gap};
 use crate::schema::Primitive;
 use crate::table::{Table, own_id};
-use crate::worker::{POLL_TIME, STALL_TIME, Worker, stalled};
+use crate::worker::{FETCH_BYTES, POLL_TIME, STALL_TIME, Worker, stalled};
 use milena_client::{ConfigResource, ConfigResourceType, Consumer};
 use milena_registry::client::Transport;
 use milena_registry::typed::Shape;
@@ -42,12 +43,15 @@ pub struct Verdict {
 }
 
 impl Verdict {
-    fn differs(&mut self, (partition, offset): (i64, i64), how: &str) {
+    fn add_difference(&mut self, describe: impl FnOnce() -> String) {
         self.differences += 1;
         if self.examples.len() < EXAMPLES_MAX {
-            self.examples
-                .push(format!("offset {offset} of partition {partition} {how}"));
+            self.examples.push(describe());
         }
+    }
+
+    fn differs(&mut self, (partition, offset): (i64, i64), how: &str) {
+        self.add_difference(|| format!("offset {offset} of partition {partition} {how}"));
     }
 }
 
@@ -55,47 +59,28 @@ impl Verdict {
 struct Row {
     /// The partition and the offset.
     place: (i64, i64),
-    own: u64,
-    typed: u64,
-    /// Whether it has the whole value as text. Its typed columns then depend on the declarations at
-    /// that time.
-    has_text: bool,
+    digest: u64,
 }
 
 /// Adds up the columns of some rows.
 struct Digester {
     partition: Option<i32>,
     offset: Option<i32>,
-    value: Option<i32>,
     error: Option<i32>,
-    own_ids: Vec<i32>,
 }
 
 impl Digester {
     fn new(layout: &Layout) -> Digester {
         let id = |name, shape| own_id(&layout.fields, name, shape);
-        let own = crate::evolution::match_members(&layout.fields, &own_columns());
-        let own = own.into_iter().flatten().filter_map(|index| {
-            layout
-                .nodes
-                .iter()
-                .find(|node| node.id == layout.fields[index].id)
-        });
         Digester {
             partition: id("partition", Shape::Int),
             offset: id("offset", Shape::Long),
-            value: id("value", Shape::String),
             error: id("error", Shape::String),
-            own_ids: own
-                .flat_map(|node| &layout.leaves[node.leaves.clone()])
-                .map(|leaf| leaf.id)
-                .collect(),
         }
     }
 
     /// Adds a chunk of a column to its rows, and returns their number.
     fn add(&self, leaf: &Leaf, column: &Column, rows: &mut [Row]) -> usize {
-        let is_own = self.own_ids.contains(&leaf.id);
         let mut count = 0;
         let mut first_level = 0;
         let mut values = 0..;
@@ -129,10 +114,8 @@ impl Digester {
                 id if id == self.offset => row.place.1 = number,
                 // Its wording can change between releases.
                 id if id == self.error => {}
-                _ if is_own => row.own = row.own.wrapping_add(hasher.finish()),
-                _ => row.typed = row.typed.wrapping_add(hasher.finish()),
+                _ => row.digest = row.digest.wrapping_add(hasher.finish()),
             }
-            row.has_text |= Some(leaf.id) == self.value;
         }
         count
     }
@@ -145,7 +128,7 @@ impl<T: Transport> Worker<T> {
     ///
     /// # Errors
     /// Fails if either cannot be read, or if the table has delete files.
-    pub async fn verify(&self, topic: &str, is_raw: bool) -> Result<Verdict> {
+    pub async fn verify(&self, topic: &str) -> Result<Verdict> {
         let source = self.describe(topic).await?;
         let table = self
             .lake
@@ -153,22 +136,29 @@ impl<T: Transport> Worker<T> {
             .await?
             .ok_or_else(|| TableError::Invalid("the table does not exist".to_owned()))?;
         let progress = Progress::of(table.metadata())?;
-        let consumer = self.consumer(true)?;
-        let starts = consumer.beginning_offsets(&source.partitions).await?;
-        let ends = consumer.end_offsets(&source.partitions).await?;
+        let consumer = self.consumer("earliest", FETCH_BYTES)?;
         let mut verdict = Verdict::default();
         let mut remaining = Windows::new();
-        for ((name, start), end) in starts.iter().zip(ends.values()) {
+        for (index, (start, end)) in bounds(&consumer, &source.partitions).await? {
+            let first = if progress.partitions.is_empty() {
+                start
+            } else {
+                0
+            };
             let next = progress
                 .partitions
-                .get(&name.partition)
-                .map_or(start.0, |at| at.next_offset);
-            verdict.lag += (end.0 - next.max(start.0)).max(0);
-            remaining.insert(name.partition.into(), start.0..next.min(end.0));
+                .get(&index)
+                .map_or(first, |position| position.next_offset);
+            if let Some(gap) = gap(index, next, (start, i64::MAX)) {
+                verdict.add_difference(|| gap);
+            }
+            verdict.lag += (end - next.max(start)).max(0);
+            remaining.insert(index.into(), start..next.min(end));
         }
-        let bounds = remaining.clone();
+        let mappings = table.mappings()?;
+        let compared = remaining.clone();
         let is_compacted = self.is_compacted(topic).await?;
-        let step = (WINDOW / remaining.len().max(1) as i64).max(1);
+        let step = (WINDOW / (remaining.len() * mappings.len()).max(1) as i64).max(1);
         let mut seen = 0;
         loop {
             remaining.retain(|_, offsets| !offsets.is_empty());
@@ -182,7 +172,7 @@ impl<T: Transport> Worker<T> {
             }));
             let stored = table_rows(&table, Some(&windows), &mut |_| {}).await?;
             let read = self
-                .topic_rows(&consumer, (topic, is_raw), &table.layout, &windows)
+                .topic_rows(&consumer, (topic, &mappings), &table.layout, &windows)
                 .await?;
             seen += stored.len() as u64;
             let starts = consumer.beginning_offsets(&source.partitions).await?;
@@ -197,7 +187,7 @@ impl<T: Transport> Worker<T> {
         let mut total = 0;
         let mut count = |row: &Row| {
             total += 1;
-            if bounds
+            if compared
                 .get(&row.place.0)
                 .is_none_or(|offsets| row.place.1 >= offsets.end.max(offsets.start))
             {
@@ -231,10 +221,11 @@ impl<T: Transport> Worker<T> {
             .is_some_and(|policy| policy.contains("compact")))
     }
 
+    /// Returns a row for each record in the windows with each mapping.
     async fn topic_rows(
         &self,
         consumer: &Consumer,
-        (topic, is_raw): (&str, bool),
+        (topic, mappings): (&str, &[Mapping]),
         layout: &Layout,
         windows: &Windows,
     ) -> Result<Vec<Row>> {
@@ -251,15 +242,27 @@ impl<T: Transport> Worker<T> {
             consumer.seek(partition, Offset(window.start)).await?;
         }
         let digester = Digester::new(layout);
-        let mut builder = RowBuilder::new((!is_raw).then_some(&self.decoder), None);
+        let builders = mappings
+            .iter()
+            .map(|mapping| mapping.builder(&self.decoder));
+        let mut builders = builders.collect::<Result<Vec<_>>>()?;
         let mut rows = Vec::new();
         let mut deadline = Instant::now() + STALL_TIME;
         while !pending.is_empty() {
             let mut batch = Batch::new(layout);
             for record in consumer.poll(POLL_TIME).await? {
                 deadline = Instant::now() + STALL_TIME;
-                if windows[&record.partition.into()].contains(&record.offset.0) {
-                    builder.build(&record, layout.leaves.len()).await?;
+                let is_inside = windows[&record.partition.into()].contains(&record.offset.0);
+                for builder in builders.iter_mut().filter(|_| is_inside) {
+                    match builder.build(&record, layout.leaves.len()).await {
+                        // A worker has then used a raw mapping for this record.
+                        Err(TableError::Schema(_))
+                            if mappings.iter().any(|mapping| mapping.is_raw) =>
+                        {
+                            continue;
+                        }
+                        result => result?,
+                    }
                     match builder.bind(layout) {
                         Some((binding, tape, start)) => batch.append(layout, binding, tape, start),
                         None => rows.push(Row {
@@ -361,31 +364,27 @@ fn compare(
     is_removed: &dyn Fn((i64, i64)) -> bool,
     verdict: &mut Verdict,
 ) {
-    let find = |rows: &[Row], place| {
-        rows.binary_search_by_key(&place, |row: &Row| row.place)
-            .ok()
+    let at = |rows: &'_ [Row], place| {
+        rows.partition_point(|row| row.place < place)
+            ..rows.partition_point(|row| row.place <= place)
     };
     for copies in stored.chunk_by(|one, next| one.place == next.place) {
         let row = copies[0];
-        match find(read, row.place).map(|index| read[index]) {
+        match &read[at(read, row.place)] {
             _ if copies.len() > 1 => verdict.differs(
                 row.place,
                 &format!("is in the table {} times", copies.len()),
             ),
-            Some(record)
-                if record.own == row.own && (row.has_text || record.typed == row.typed) =>
-            {
-                verdict.equal += 1
-            }
-            Some(_) => verdict.differs(row.place, "has other values in the table"),
-            None if is_removed(row.place) => verdict.only_in_table += 1,
-            None => verdict.differs(row.place, "is in the table, but is no committed record"),
+            [] if is_removed(row.place) => verdict.only_in_table += 1,
+            [] => verdict.differs(row.place, "is in the table, but is no committed record"),
+            forms if forms.iter().any(|form| form.digest == row.digest) => verdict.equal += 1,
+            _ => verdict.differs(row.place, "has other values in the table"),
         }
     }
-    for record in read
-        .iter()
-        .filter(|record| find(stored, record.place).is_none())
-    {
+    let records = read
+        .chunk_by(|one, next| one.place == next.place)
+        .map(|forms| forms[0]);
+    for record in records.filter(|record| at(stored, record.place).is_empty()) {
         verdict.differs(record.place, "is missing in the table");
     }
 }

@@ -15,6 +15,7 @@ use milena_client::{Admin, Client, Consumer, IsolationLevel, OffsetSpec};
 use milena_registry::client::{Client as Registry, CodecCache, Decoder, Transport};
 use milena_wire::model::{ErrorCode, Offset, Timestamp, TopicPartition};
 
+pub(crate) const FETCH_BYTES: usize = 1 << 20;
 pub(crate) const POLL_TIME: Duration = Duration::from_millis(500);
 /// How long a read of records that exist may return nothing.
 pub(crate) const STALL_TIME: Duration = Duration::from_secs(60);
@@ -78,16 +79,15 @@ impl<T: Transport> Worker<T> {
         self.memory.buffered_bytes.get()
     }
 
-    pub(crate) fn consumer(&self, skips_gaps: bool) -> Result<Consumer> {
+    /// `reset` is `auto.offset.reset`, and `fetch_bytes` the limit for each partition.
+    pub(crate) fn consumer(&self, reset: &str, fetch_bytes: usize) -> Result<Consumer> {
         Ok(self.client.consumer(&[
             ("allow.auto.create.topics", "false"),
-            (
-                "auto.offset.reset",
-                if skips_gaps { "earliest" } else { "none" },
-            ),
+            ("auto.offset.reset", reset),
             ("enable.auto.commit", "false"),
             ("fetch.max.bytes", &self.memory.fetch_bytes().to_string()),
             ("isolation.level", "read_committed"),
+            ("max.partition.fetch.bytes", &fetch_bytes.to_string()),
             ("max.poll.records", "1000"),
         ])?)
     }
@@ -165,5 +165,7 @@ impl<T: Transport> Worker<T> {
 }
 
 pub(crate) fn stalled() -> TableError {
-    TableError::Unavailable("the source has returned no records for a minute".to_owned())
+    TableError::Unavailable(
+        "the source has stopped returning the records of a partition".to_owned(),
+    )
 }

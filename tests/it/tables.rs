@@ -47,6 +47,7 @@ fn deleted_offsets_stop_a_table_until_the_gap_is_accepted() {
         .expect(0, &[]);
     let gap = "the offsets 2 to 3 of partition 0 were deleted";
     site.run(SYNC).expect(1, &[gap, "--skip-gaps"]);
+    site.run(VERIFY).expect(1, &[gap]);
     site.run(&format!("{SYNC} --skip-gaps"))
         .expect(0, &[gap, "committed 1 row"]);
     site.run(VERIFY)
@@ -90,7 +91,29 @@ fn a_schema_id_without_a_registry_stops_the_table_after_the_records_before_it() 
         .expect(1, &["committed 1 row", "there is no registry", "--raw"]);
     site.run(&format!("{SYNC} --raw"))
         .expect(0, &["committed 1 row"]);
-    site.run(&format!("{VERIFY} --raw")).expect(0, &["2 equal"]);
+    site.run(VERIFY).expect(0, &["2 equal"]);
+}
+
+#[test]
+fn only_the_registry_can_say_that_a_schema_does_not_exist() {
+    let address = "127.0.0.1:0";
+    let site = Site::new(&[
+        ("milena.registry.enable", "true"),
+        ("milena.registry.listener", address),
+    ]);
+    site.workspace.write(
+        "records",
+        b"\0\0\0\0\x01a\n\0\xff\xff\xff\xffb\n\0\0\0\0\0c\n",
+    );
+    site.run("produce t records").expect(0, &[]);
+    let url = format!(
+        "http://{}/wrong",
+        site.broker.registry_address().expect("a registry")
+    );
+    site.run(&format!("{SYNC} --registry {url}"))
+        .expect(1, &["the schema registry has failed"])
+        .without("committed");
+    site.run(SYNC).expect(0, &["committed 3 rows"]);
 }
 
 #[test]
@@ -111,6 +134,8 @@ fn invalid_settings_are_named_and_create_nothing() {
     site.run("tables sync t --warehouse s3://key:secret-value@bucket/a")
         .expect(1, &["bucket"])
         .without("secret-value");
+    site.run("tables sync t --warehouse s3:/bucket")
+        .expect(1, &["s3://BUCKET/PATH"]);
     site.run("configs --alter --topic t --add-config milena.table.enable=true")
         .expect(1, &["needs milena.tables.warehouse"]);
     assert!(!site.workspace.path("lake").exists());

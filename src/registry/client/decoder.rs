@@ -10,7 +10,9 @@ use std::sync::Arc;
 use serde_json::Value;
 
 use super::schemas::Resolved;
-use super::{Client, PayloadError, Result, Schema, SchemaType, Transport, optional, path, windows};
+use super::{
+    Client, Error, PayloadError, Result, Schema, SchemaType, Transport, optional, path, windows,
+};
 use crate::codec::Codec;
 use crate::schema::Digest;
 use crate::subject;
@@ -281,11 +283,7 @@ impl<T: Transport> Decoder<T> {
                     return Ok(None);
                 }
                 Err(error) if matches!(error.status(), None | Some(401)) => return Err(error),
-                Err(error)
-                    if self.is_strict && !matches!(error.status(), Some(400 | 404 | 422)) =>
-                {
-                    return Err(error);
-                }
+                Err(error) if self.is_strict && !concerns_schema(&error) => return Err(error),
                 result => result.map_err(|error| format!("schema {id} is not available: {error}")),
             };
             let mut lookups = self.lookups.borrow_mut();
@@ -336,4 +334,9 @@ fn unreadable(id: SchemaId, kind: SchemaType, error: &PayloadError) -> String {
         "it cannot be read with schema {id} ({}): {error}",
         kind.name()
     )
+}
+
+/// Whether a registry has judged the schema. Any other server answers a wrong URL with a plain 404.
+fn concerns_schema(error: &Error) -> bool {
+    matches!(error, Error::Rejected { code: 422 | 40_400..40_500 | 42_200..42_300, .. })
 }

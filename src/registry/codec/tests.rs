@@ -143,7 +143,13 @@ fn endless_and_deep_records_reach_a_limit() {
         codec(Avro, r#"{"type":"array","items":"null"}"#)
             .decode(None, b"\xfe\xff\xff\xff\xff\x01")
             .err(),
+        codec(Avro, r#"{"type":"array","items":"null"}"#)
+            .decode_typed(None, b"\xfe\xff\xff\xff\xff\x01", &mut Tape::default())
+            .err(),
         endless.decode(None, &[0; 500]).err(),
+        endless
+            .decode_typed(None, &[0; 500], &mut Tape::default())
+            .err(),
         encode(&endless, "{}").err(),
         order.decode(Some(&[0]), &field(10, &any)).err(),
         order

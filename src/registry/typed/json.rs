@@ -44,14 +44,10 @@ impl Tape {
                 self.push_decimal(&bytes, *precision)
             }
             _ => {
-                let token = scalar(json, shape);
-                if token.is_none() {
-                    self.is_partial = true;
-                    let reason =
-                        || mismatch(format_args!("{} does not fit its column", json.summary()));
-                    self.mismatch.get_or_insert_with(reason);
-                }
-                self.push(token.unwrap_or(Token::Null))
+                let reason =
+                    || mismatch(format_args!("{} does not fit its column", json.summary()));
+                let token = scalar(json, shape).unwrap_or_else(|| self.omit(reason));
+                self.push(token)
             }
         }
     }

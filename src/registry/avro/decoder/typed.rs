@@ -205,11 +205,12 @@ impl Decoder<'_> {
             Primitive::Int | Primitive::Long => {
                 let number = self.integer(primitive)?;
                 let time = Time::of(primitive, properties);
-                let out_of_range = || mismatch(format_args!("the time {number} is out of range"));
-                Token::Integer(
-                    time.map_or(Some(number), |time| time.typed(number))
-                        .ok_or_else(out_of_range)?,
-                )
+                match time.map_or(Some(number), |time| time.typed(number)) {
+                    Some(number) => Token::Integer(number),
+                    None => {
+                        tape.omit(|| mismatch(format_args!("the time {number} is out of range")))
+                    }
+                }
             }
             Primitive::Float => Token::Float(f32::from_le_bytes(self.array()?).into()),
             Primitive::Double => Token::Float(f64::from_le_bytes(self.array()?)),

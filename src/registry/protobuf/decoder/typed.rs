@@ -4,8 +4,8 @@ use prost_reflect::prost::encoding::WireType;
 use prost_reflect::{Cardinality, FieldDescriptor, Kind, MessageDescriptor};
 
 use super::{
-    Decoder, Fields, STEPS_MAX, decimal_text, delimited, is_among, is_decimal, is_well_known,
-    last_or_zero, wrong_type,
+    Decoder, Fields, STEPS_MAX, TEXTUAL, decimal_text, delimited, is_among, is_decimal,
+    is_well_known, last_or_zero, wrong_type,
 };
 use crate::format::Budget;
 use crate::payload::{Output, Result, from_zigzag, mismatch, truncated, utf8};
@@ -22,8 +22,8 @@ pub(in crate::protobuf) fn shape(message: &MessageDescriptor, path: &mut Path) -
         Ok(Shape::Instant)
     } else if is_among(SCALAR_WRAPPERS, message) {
         kind_shape(&kind_of(message, 1)?, path)
-    } else if is_decimal(message) {
-        // Each value has a scale of its own.
+    } else if is_decimal(message) || is_among(TEXTUAL, message) {
+        // Each decimal has a scale of its own.
         Ok(Shape::String)
     } else if is_well_known(message) {
         Ok(Shape::Json)
@@ -95,9 +95,18 @@ impl Decoder<'_> {
         bytes: &[u8],
         tape: &mut Tape,
     ) -> Result<()> {
-        if *shape == Shape::Json {
+        let is_text = *shape == Shape::String && is_among(TEXTUAL, message);
+        if is_text || *shape == Shape::Json {
             self.message(message, bytes, 0)?;
-            return tape.push_bytes(self.out.take_text().as_bytes());
+            let json = self.out.take_text();
+            return tape.push_bytes(
+                if is_text {
+                    json.trim_matches('"')
+                } else {
+                    &json
+                }
+                .as_bytes(),
+            );
         }
         let mut fields = self.split(message, bytes)?;
         match shape {

@@ -70,6 +70,7 @@ def avro_schema(is_new: bool) -> Row:
 
 
 PROTO = """syntax = "proto3";
+import "google/protobuf/duration.proto";
 import "google/protobuf/timestamp.proto";
 import "google/protobuf/wrappers.proto";
 message Event {
@@ -78,7 +79,7 @@ message Event {
   int64 id = 1; sint32 delta = 2; uint32 size = 3; uint64 huge = 4; float ratio = 5; bool flag = 6; bytes blob = 7; Level level = 8;
   optional int32 maybe = 9; google.protobuf.Timestamp seen = 10; google.protobuf.StringValue wrapped = 11;
   repeated Part parts = 12; map<int32, string> names = 13; oneof either { string text = 14; fixed32 number = 15; }
-  %s
+  %s google.protobuf.Duration took = 19;
 }
 """
 
@@ -88,6 +89,7 @@ def json_schema(is_new: bool) -> Row:
         "id": {"type": "integer"},
         "score": {"type": ["number", "null"]},
         "ok": {"type": "boolean"},
+        "名前": {"type": "string"},
         "open": {"type": "object"},
         "seen": {"type": "string", "format": "date-time"},
         "words": {"type": "array", "items": {"type": "string"}},
@@ -217,10 +219,11 @@ class Generator:
         message = self.messages[self.is_new](
             **same,
             huge=2**64 - 1 - number,
+            took={"seconds": 5},
             wrapped=None if wrapped is None else {"value": wrapped},
             **{"renamed" if self.is_new else "name": name},
         )
-        row = {**same, "huge": decimal.Decimal(2**64 - 1 - number), "name": name, "wrapped": wrapped}
+        row = {**same, "huge": decimal.Decimal(2**64 - 1 - number), "name": name, "wrapped": wrapped, "took": "5s"}
         return self.prefix("PROTOBUF", lambda: self.protos[self.is_new]) + b"\0" + message.SerializeToString(), row
 
     def json(self, number: int) -> tuple[bytes, Row]:
@@ -230,6 +233,7 @@ class Generator:
             "id": number,
             "score": pick([None, 1.5]),
             "ok": pick([False, True]),
+            "名前": "Milena",
             "words": self.several(self.text),
             "place": {"x": number / 3},
             **({"added": "new"} if self.is_new else {}),

@@ -2,6 +2,7 @@
 
 import pathlib
 import shutil
+import time
 
 from engines import pyiceberg
 
@@ -63,13 +64,42 @@ def run() -> None:
         shutil.move("backup", node.data_dir)
         node.start()
         has(sync(node, status=1), "it ends at offset 200, and the table at offset 210", "--skip-gaps")
-        # The first start after the backup has used the same leader epoch as the lost records.
-        node.stop()
-        node.start()
+        # These records have the leader epoch of the lost ones.
         produce(node, range(300, 320))
-        has(sync(node, status=1), "diverges at offset 200", "--skip-gaps")
-        sync(node, "--skip-gaps")
-        equal(values(), [*range(210), *range(300, 320)])
+        has(sync(node, status=1), "it has another record at offset 209", "--skip-gaps")
+        has(milena(node, "tables", "verify", "moving", *LAKE, status=1), "200 equal, 10 different")
+        has(sync(node, "--skip-gaps"), "warning: moving: partition 0 was truncated")
+        equal(values(), [*range(210), *range(310, 320)])
+
+    with check("a running worker reports the gap that it skips, and a source that returns from a backup"):
+        node.stop()
+        shutil.copytree(node.data_dir, "backup")
+        for _ in range(2):
+            node.stop()
+            node.start()
+        worker = harness.Process("the worker", pathlib.Path("moving.log"))
+        options = ["--skip-gaps", "--commit-interval", "100ms", "--bootstrap-server", node.bootstrap]
+        produce(node, range(320, 321))
+        worker.launch([harness.milena_binary(), "tables", "sync", "moving", *LAKE, *options])
+        wait_until("the worker commits", lambda: "committed" in worker.output())
+        worker.pause()
+        for number in range(400, 405):
+            produce(node, range(number, number + 1))
+            # Lets the fetch expire that is waiting.
+            time.sleep(0.3)
+        milena(node, "delete-records", "--topic", "moving", "--partition", "0", "--offset", "225")
+        worker.resume()
+        wait_until("the worker passes the gap", lambda: values()[-1] == 404)
+        has(worker.output(), "to 224 of partition 0 were deleted")
+        node.stop()
+        shutil.rmtree(node.data_dir)
+        shutil.move("backup", node.data_dir)
+        node.start()
+        produce(node, range(500, 520))
+        wait_until("the worker continues", lambda: values()[-1] == 519)
+        has(worker.output(), "truncat")
+        equal(len(values()), len(set(values())), "the number of rows")
+        worker.stop()
 
     with check("a table can be in Azure Blob Storage"):
         azurite = Azurite(pathlib.Path("azurite").absolute())
@@ -78,6 +108,6 @@ def run() -> None:
         for numbers in (range(0), range(5)):
             produce(node, numbers)
             milena(node, "tables", "sync", "moving", "--until-end", *lake)
-        has(milena(node, "tables", "verify", "moving", *lake), "225 equal")
+        has(milena(node, "tables", "verify", "moving", *lake), "245 equal")
         azurite.kill()
     node.stop()

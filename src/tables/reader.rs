@@ -1,0 +1,189 @@
+//! Reads a topic from the offsets in its table, and notices gaps and stalls.
+//!
+//! Invariant: the consumer never resets a position by itself.
+
+use tokio::time::Instant;
+
+use crate::error::{Result, TableError};
+use crate::progress::{Offsets, Position, Progress};
+use crate::resume::{Bounds, bounds, gap};
+use crate::worker::{FETCH_BYTES, POLL_TIME, STALL_TIME, Source, Worker};
+use milena_client::Consumer;
+use milena_registry::client::Transport;
+use milena_wire::model::{LeaderEpoch, Offset};
+use milena_wire::record::ConsumerRecord;
+
+/// Why the source has rejected a position.
+pub(crate) enum Rejection {
+    Deleted(String),
+    Truncated(String),
+}
+
+pub(crate) struct Reader {
+    source: Source,
+    /// Those at its start.
+    bounds: Bounds,
+    consumer: Consumer,
+    /// The positions after the records that have been noted.
+    pub read: Progress,
+    /// The positions that were not at the end at the last check for a stall, and the time of the next.
+    waiting: (Offsets, Instant),
+}
+
+impl Reader {
+    /// `accept` gets each gap, and fails to refuse it.
+    pub(crate) async fn open<T: Transport>(
+        worker: &Worker<T>,
+        source: Source,
+        committed: &Progress,
+        accept: &dyn Fn(String) -> Result<()>,
+    ) -> Result<Reader> {
+        let consumer = worker.consumer("none", FETCH_BYTES)?;
+        // They must be newer than the table's offsets, which another worker may be raising.
+        let bounds = bounds(&consumer, &source.partitions).await?;
+        let read = worker.resume(&source, &bounds, committed, accept).await?;
+        consumer.assign(source.partitions.clone()).await?;
+        let reader = Reader {
+            source,
+            bounds,
+            consumer,
+            read,
+            waiting: (Offsets::new(), Instant::now() + STALL_TIME / 2),
+        };
+        reader.seek().await.map(|()| reader)
+    }
+
+    async fn seek(&self) -> Result<()> {
+        for name in &self.source.partitions {
+            let unknown = || TableError::Unavailable(format!("the offsets of {name} are unknown"));
+            let position = self
+                .read
+                .partitions
+                .get(&name.partition)
+                .ok_or_else(unknown)?;
+            self.consumer
+                .seek_with_epoch(
+                    name,
+                    Offset(position.next_offset),
+                    LeaderEpoch(position.leader_epoch),
+                )
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// The caller notes the records that it takes, and takes all before it calls another method.
+    pub(crate) async fn poll(&self) -> Result<std::result::Result<Vec<ConsumerRecord>, Rejection>> {
+        let reason = match self
+            .consumer
+            .poll(POLL_TIME)
+            .await
+            .map_err(TableError::from)
+        {
+            Err(TableError::Gap(reason)) => reason,
+            result => return result.map(Ok),
+        };
+        let bounds = bounds(&self.consumer, &self.source.partitions).await?;
+        let find = |limit: fn((i64, i64)) -> (i64, i64)| {
+            let mut positions = self.read.partitions.iter();
+            positions.find_map(|(index, position)| {
+                gap(*index, position.next_offset, limit(*bounds.get(index)?))
+            })
+        };
+        Ok(Err(
+            match (
+                find(|(_, end)| (0, end)),
+                find(|(start, _)| (start, i64::MAX)),
+            ) {
+                (None, Some(deleted)) => Rejection::Deleted(deleted),
+                (truncated, _) => Rejection::Truncated(truncated.unwrap_or(reason)),
+            },
+        ))
+    }
+
+    /// Continues at the nearest offsets that the topic has.
+    pub(crate) async fn skip_gaps(&mut self) -> Result<()> {
+        for (index, (start, end)) in bounds(&self.consumer, &self.source.partitions).await? {
+            let clamp = |position: &mut Position| {
+                *position = Position::at(position.next_offset.min(end).max(start))
+            };
+            self.read.partitions.entry(index).and_modify(clamp);
+        }
+        self.seek().await
+    }
+
+    /// Notes records of one partition.
+    pub(crate) fn note(&mut self, run: &[ConsumerRecord]) {
+        self.read.partitions.extend(
+            run.last()
+                .map(|last| (last.partition, Position::after(last))),
+        );
+    }
+
+    /// Moves `read` past the markers and aborted records that the consumer has skipped.
+    pub(crate) async fn note_positions(&mut self) -> Result<()> {
+        for (name, (offset, epoch)) in self.consumer.positions().await? {
+            if let Some(position) = self.read.partitions.get_mut(&name.partition) {
+                position.next_offset = offset.0;
+                position.leader_epoch = epoch.0;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns how many of the offsets that the topic had at the start are yet to be read.
+    pub(crate) async fn remaining(&mut self) -> Result<u64> {
+        self.note_positions().await?;
+        let positions = self.read.partitions.values().zip(self.bounds.values());
+        Ok(positions
+            .map(|(position, (_, end))| u64::try_from(end - position.next_offset).unwrap_or(0))
+            .sum())
+    }
+
+    /// Whether a partition has stayed at a position other than its end for two checks. A consumer waits
+    /// without an error for a leader whose epoch has gone back. With `needs_all`, so has a partition
+    /// without a leader.
+    pub(crate) async fn is_stalled(&mut self, needs_all: bool) -> Result<bool> {
+        if Instant::now() < self.waiting.1 {
+            return Ok(false);
+        }
+        self.note_positions().await?;
+        let ends = self.consumer.end_offsets(&self.source.partitions).await;
+        let ends = if needs_all {
+            ends?
+        } else {
+            ends.unwrap_or_default()
+        };
+        let offsets = self.read.offsets();
+        let behind = ends.iter().filter_map(|(name, end)| {
+            Some((
+                name.partition,
+                *offsets
+                    .get(&name.partition)
+                    .filter(|next| **next != end.0)?,
+            ))
+        });
+        let behind = Offsets::from_iter(behind);
+        let is_stalled = behind
+            .iter()
+            .any(|(index, next)| self.waiting.0.get(index) == Some(next));
+        self.waiting = (behind, Instant::now() + STALL_TIME / 2);
+        Ok(is_stalled)
+    }
+
+    /// Records have no topic id, so only this shows that they are not from a successor. Returns whether
+    /// the topic has new partitions.
+    pub(crate) async fn check_source<T: Transport>(
+        &self,
+        worker: &Worker<T>,
+        topic: &str,
+    ) -> Result<bool> {
+        let source = worker.describe(topic).await?;
+        if source.ids != self.source.ids {
+            return Err(TableError::Unavailable(
+                "the topic has been replaced".to_owned(),
+            ));
+        }
+        Ok(source.partitions.len() > self.source.partitions.len())
+    }
+}
