@@ -63,9 +63,14 @@ pub enum Event<'a> {
 struct Admission<'a>(&'a Memory);
 
 impl<'a> Admission<'a> {
-    fn new(memory: &'a Memory) -> Result<Admission<'a>> {
+    /// With `waits`, the other tables end by themselves and make room.
+    async fn new(memory: &'a Memory, waits: bool) -> Result<Admission<'a>> {
+        let count_max = memory.bytes_max / Memory::TABLE_BYTES_MIN;
+        while waits && memory.tables.get() >= count_max.max(1) {
+            tokio::time::sleep(BACKOFF_MIN).await;
+        }
         let count = memory.tables.get();
-        if count >= memory.bytes_max / Memory::TABLE_BYTES_MIN {
+        if count >= count_max {
             return Err(TableError::Invalid(format!(
                 "the memory for tables suffices for only {count}; raise it by 512 KiB for each further one"
             )));
@@ -94,7 +99,7 @@ impl<T: Transport> Worker<T> {
         is_stopping: &dyn Fn() -> bool,
         report: &dyn Fn(Event<'_>),
     ) -> Result<()> {
-        let _admission = Admission::new(&self.memory)?;
+        let _admission = Admission::new(&self.memory, options.until_end).await?;
         let failures = Cell::new(0);
         let report = |event: Event<'_>| {
             if matches!(event, Event::Settled) {

@@ -15,7 +15,7 @@ use crate::lake::{Lake, Outside};
 use crate::metadata::{MAIN, Reference, Update};
 use crate::progress::{self, Position, Progress};
 use crate::rows::own_columns;
-use crate::table::Table;
+use crate::table::{Table, added};
 use crate::warehouse::Warehouse;
 use milena_net::SystemNetwork;
 use milena_random::SplitMix64;
@@ -231,4 +231,49 @@ async fn two_topics_never_share_a_table() {
     assert!(message.contains("belongs to the topic a.b"), "{message}");
     assert!(site.lake.warehouse.key("s3://lake/../other").is_err());
     assert!(site.lake.warehouse.key("s3://lake-2/a").is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn large_values_that_compress_well_are_read_in_small_chunks_and_not_joined() {
+    const VALUE_BYTES: usize = 100_000;
+    let site = Site::new(1);
+    let mut table = site.table().await;
+    let binding = table.layout.bind(&own_columns()).unwrap();
+    let mut files = Vec::new();
+    for _ in 0..16 {
+        let mut batch = Batch::new(&table.layout);
+        let mut tape = Tape::default();
+        tape.tokens.resize(3, Token::Integer(0));
+        tape.append(&[b'x'; VALUE_BYTES]);
+        tape.tokens.resize(own_columns().len(), Token::Null);
+        (0..20).for_each(|_| batch.append(&table.layout, &binding, &tape, 0));
+        let file = table
+            .write_data(Some(0), encode(&table.layout, batch).unwrap())
+            .await
+            .unwrap();
+        let mut draft = table.draft().await.unwrap();
+        table
+            .add_manifest(&mut draft, vec![added(file.clone())])
+            .await
+            .unwrap();
+        table
+            .commit_draft(draft, "append", &Progress::default())
+            .await
+            .unwrap();
+        files.push(file.file_path);
+    }
+    let bytes = site.lake.warehouse.get(&files[0]).await.unwrap();
+    let mut largest = 0;
+    let mut visit = |chunk: crate::columns::Column| {
+        largest = largest.max(chunk.bytes.len());
+        Ok(())
+    };
+    DataFileReader::new("", bytes)
+        .unwrap()
+        .read_column(&table.layout.leaves[3], &mut visit)
+        .unwrap();
+    assert_eq!(largest, 4 * VALUE_BYTES);
+    // Each file has 2 MB of values, and a joined one may have 4.5 MB.
+    table.compact(1_500_000).await.unwrap();
+    assert_eq!(site.contents().await.1, 8);
 }

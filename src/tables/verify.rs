@@ -14,7 +14,7 @@ use crate::data_file::DataFileReader;
 use crate::error::{Result, TableError};
 use crate::mapping::Mapping;
 use crate::progress::Progress;
-use crate::resume::{bounds, gap};
+use crate::resume::{Bounds, bounds, gap};
 use crate::schema::Primitive;
 use crate::table::{Table, own_id};
 use crate::worker::{FETCH_BYTES, POLL_TIME, STALL_TIME, Worker, stalled};
@@ -138,23 +138,8 @@ impl<T: Transport> Worker<T> {
         let progress = Progress::of(table.metadata())?;
         let consumer = self.consumer("earliest", FETCH_BYTES)?;
         let mut verdict = Verdict::default();
-        let mut remaining = Windows::new();
-        for (index, (start, end)) in bounds(&consumer, &source.partitions).await? {
-            let first = if progress.partitions.is_empty() {
-                start
-            } else {
-                0
-            };
-            let next = progress
-                .partitions
-                .get(&index)
-                .map_or(first, |position| position.next_offset);
-            if let Some(gap) = gap(index, next, (start, i64::MAX)) {
-                verdict.add_difference(|| gap);
-            }
-            verdict.lag += (end - next.max(start)).max(0);
-            remaining.insert(index.into(), start..next.min(end));
-        }
+        let bounds = bounds(&consumer, &source.partitions).await?;
+        let mut remaining = common_offsets(&bounds, &progress, &mut verdict);
         let mappings = table.mappings()?;
         let compared = remaining.clone();
         let is_compacted = self.is_compacted(topic).await?;
@@ -293,6 +278,24 @@ impl<T: Transport> Worker<T> {
         rows.sort_unstable_by_key(|row| row.place);
         Ok(rows)
     }
+}
+
+/// Returns the offsets that both sides should have, and notes the lag and any gap after the table's end.
+fn common_offsets(bounds: &Bounds, progress: &Progress, verdict: &mut Verdict) -> Windows {
+    let is_new = progress.partitions.is_empty();
+    let mut common = Windows::new();
+    for (&index, &(start, end)) in bounds {
+        let position = progress.partitions.get(&index);
+        let next = position.map_or(if is_new { start } else { 0 }, |position| {
+            position.next_offset
+        });
+        if let Some(gap) = gap(index, next, (start, i64::MAX)) {
+            verdict.add_difference(|| gap);
+        }
+        verdict.lag += (end - next.max(start)).max(0);
+        common.insert(index.into(), start..next.min(end));
+    }
+    common
 }
 
 /// Returns the rows in the windows. Without windows, visits the place of every row instead.

@@ -117,6 +117,33 @@ fn only_the_registry_can_say_that_a_schema_does_not_exist() {
 }
 
 #[test]
+fn limits_stop_only_the_tables_that_reach_them() {
+    let site = Site::new(&[
+        ("milena.registry.enable", "true"),
+        ("milena.registry.listener", "127.0.0.1:0"),
+    ]);
+    let properties = Vec::from_iter((0..2_000).map(|number| format!(r#""p{number}":{{}}"#)));
+    site.workspace.write(
+        "t-value.json",
+        format!(r#"{{"properties":{{{}}}}}"#, properties.join(",")),
+    );
+    site.run("schemas register t-value.json").expect(0, &[]);
+    site.workspace.write("record", "{}\n");
+    site.run("produce t record --value-schema").expect(0, &[]);
+    for number in 0..10 {
+        site.broker.topic(&format!("t{number}"), 1);
+    }
+    let outcome = site
+        .run("tables sync t.* --warehouse lake --until-end --memory 4")
+        .expect(
+            1,
+            &["t: a record's schema would give the table 2012 columns"],
+        );
+    // The memory suffices for eight tables at a time.
+    assert!((0..10).all(|number| outcome.stdout.contains(&format!("t{number}: committed"))));
+}
+
+#[test]
 fn invalid_settings_are_named_and_create_nothing() {
     let site = Site::new(&[]);
     site.workspace.write("typo", "url=http://catalog\n");

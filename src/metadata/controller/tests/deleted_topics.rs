@@ -5,7 +5,7 @@ use super::reassignments::{alter_isr, on, set};
 use super::security::at_level;
 use super::*;
 use crate::deleted_topics::{PARTITIONS_MAX, RETENTION_MS};
-use crate::{Delta, PartitionImage};
+use crate::{Delta, PartitionImage, table_settings};
 use milena_security::{Acl, AclOperation, AclPattern, Permission, ResourceType};
 use milena_wire::model::deleted_topics::Undeletion;
 use milena_wire::model::election::LogEnd;
@@ -271,6 +271,32 @@ fn the_oldest_topics_make_room_and_a_topic_can_opt_out() {
     assert_eq!(retained(&cluster), ["b", "a"]);
 }
 
+fn downgrade(cluster: &mut Cluster) -> bool {
+    let update = FeatureUpdate {
+        feature: RECORDS_VERSION.to_owned(),
+        level: 6,
+        upgrade_type: UpgradeType::SafeDowngrade,
+    };
+    cluster.submit(Request::UpdateFeatures {
+        updates: vec![update],
+        validate_only: false,
+    }) == Reply::UpdateFeatures(Ok(()))
+}
+
+#[test]
+fn the_keys_of_tables_need_the_same_level_and_keep_it() {
+    let writes_table = |cluster: &mut Cluster| {
+        set(cluster, table_settings::ENABLE, "true");
+        table_settings::written_by(cluster.image(), BrokerId(1)).count() == 1
+    };
+    let mut cluster = on(&[1], 1);
+    assert!(downgrade(&mut cluster));
+    assert!(!writes_table(&mut cluster));
+    let mut cluster = on(&[1], 1);
+    assert!(writes_table(&mut cluster));
+    assert!(!downgrade(&mut cluster));
+}
+
 #[test]
 fn deletion_is_final_below_the_level_which_a_retained_topic_keeps() {
     let mut cluster = at_level(6, 2);
@@ -280,17 +306,6 @@ fn deletion_is_final_below_the_level_which_a_retained_topic_keeps() {
 
     let mut cluster = on(&[1], 1);
     let id = delete_at(&mut cluster, "t", 0);
-    let downgrade = |cluster: &mut Cluster| {
-        let update = FeatureUpdate {
-            feature: RECORDS_VERSION.to_owned(),
-            level: 6,
-            upgrade_type: UpgradeType::SafeDowngrade,
-        };
-        cluster.submit(Request::UpdateFeatures {
-            updates: vec![update],
-            validate_only: false,
-        }) == Reply::UpdateFeatures(Ok(()))
-    };
     assert!(!downgrade(&mut cluster));
     change(&mut cluster, RetentionChange::Purge(id)).unwrap();
     assert!(downgrade(&mut cluster));
