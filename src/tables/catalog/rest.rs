@@ -28,6 +28,15 @@ fn encoded(text: &str) -> String {
     String::from_iter(form_urlencoded::byte_serialize(text.as_bytes())).replace('+', "%20")
 }
 
+/// A server may quote the token that it rejects.
+fn hide(token: &str, body: &mut Value) {
+    if let Some(Value::String(message)) = body.pointer_mut("/error/message")
+        && !token.is_empty()
+    {
+        *message = message.replace(token, "[hidden]");
+    }
+}
+
 impl RestCatalog {
     /// The settings have the names of Iceberg's clients, apart from `namespace`.
     pub(crate) fn new(
@@ -90,11 +99,9 @@ impl RestCatalog {
             self.log_in(login).await?;
         }
         loop {
-            let authorization = self
-                .token
-                .borrow()
-                .as_ref()
-                .map(|token| format!("Bearer {token}"));
+            // Another table may replace it before the response arrives.
+            let token = self.token.borrow().clone();
+            let authorization = token.as_ref().map(|token| format!("Bearer {token}"));
             let method = if body.is_some() {
                 Method::POST
             } else {
@@ -115,10 +122,9 @@ impl RestCatalog {
             match (response.status().as_u16(), login.take()) {
                 (401 | 419, Some(login)) => self.log_in(login).await?,
                 _ => {
-                    return Ok((
-                        response.status(),
-                        serde_json::from_slice(response.body()).unwrap_or_default(),
-                    ));
+                    let mut body = serde_json::from_slice(response.body()).unwrap_or_default();
+                    hide(token.as_deref().unwrap_or_default(), &mut body);
+                    return Ok((response.status(), body));
                 }
             }
         }
@@ -133,17 +139,7 @@ impl RestCatalog {
     ) -> Result<Option<Value>> {
         let (status, body) = self.send(path, body).await?;
         let reason = body["error"]["message"].as_str().unwrap_or_default();
-        // A server may quote the token that it rejects.
-        let token = self
-            .token
-            .borrow()
-            .clone()
-            .filter(|token| !token.is_empty());
-        let reason = token.map_or_else(
-            || reason.to_owned(),
-            |token| reason.replace(&token, "[hidden]"),
-        );
-        let reason = shown(&reason).up_to(300);
+        let reason = shown(reason).up_to(300);
         let message = format!("the catalog has responded with status {status}: {reason}");
         match status.as_u16() {
             200..300 => Ok(Some(body)),
