@@ -24,6 +24,8 @@ from harness.stores import ACCESS_KEY, SECRET_KEY
 # The keys of the store are also in the environment, so that no engine looks for others.
 os.environ.update(AWS_EC2_METADATA_DISABLED="true", SPARK_LOCAL_IP="127.0.0.1", SPARK_LOCAL_HOSTNAME="localhost")
 CLIENT_SECRET = "catalog-secret"
+# With the first tier alone, the default code cache fills up, and the JVM warns on standard output.
+SPARK_OPTIONS = ["-Xmx2g", "-XX:TieredStopAtLevel=1", "-XX:ReservedCodeCacheSize=256m"]
 
 
 def s3_properties(url: str) -> dict[str, str]:
@@ -96,7 +98,7 @@ class Spark(Process):
             for package in ("sun.nio.ch", "java.nio", "java.lang.invoke", "sun.util.calendar")
         ]
         self.launch(
-            ["java", "-Xmx2g", "-XX:TieredStopAtLevel=1", *opened, *settings, "-cp", os.environ["SPARK_CLASSES"], "Statements"],
+            ["java", *SPARK_OPTIONS, *opened, *settings, "-cp", os.environ["SPARK_CLASSES"], "Statements"],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             text=True,
