@@ -1,13 +1,19 @@
-"""MinIO, SeaweedFS and Azurite on loopback ports, with static keys and without telemetry, for tiered storage."""
+"""MinIO, SeaweedFS, Azurite and a mock of Google Cloud Storage on loopback ports, with static keys and without telemetry, for tiered storage."""
 import base64
 import email.utils
+import hashlib
 import hmac
+import http.server
+import json
 import os
 import pathlib
 import re
 import shutil
 import subprocess
+import threading
+import urllib.parse
 import urllib.request
+import xml.sax.saxutils
 from collections.abc import Callable
 
 from .network import DIRECT, free_port
@@ -153,3 +159,79 @@ class Azurite(Store):
         headers["Authorization"] = f"SharedKey {self.ACCOUNT}:{signature}"
         request = urllib.request.Request(f"{url}/{BUCKET}?restype=container", headers=headers, method="PUT")
         DIRECT.open(request, timeout=10).close()
+
+
+class GoogleStorageMock(http.server.ThreadingHTTPServer):
+    """The part of Google's XML API that stores, lists and deletes whole objects. It does not verify the signature of a token."""
+
+    def __init__(self, directory: pathlib.Path) -> None:
+        super().__init__(("127.0.0.1", 0), GoogleStorageHandler)
+        directory.mkdir(parents=True, exist_ok=True)
+        self.directory = directory
+        self.objects: dict[str, bytes] = {}
+        self.lock = threading.Lock()
+        self.rejected_writes = 0
+
+    def start(self) -> list[str]:
+        """Start the server, and return the broker settings that select its bucket."""
+        threading.Thread(target=self.serve_forever, daemon=True).start()
+        key = subprocess.run(["openssl", "genpkey", "-algorithm", "RSA"], check=True, capture_output=True, text=True).stdout
+        account = {"type": "service_account", "private_key": key, "private_key_id": "1", "client_email": "milena@example.com"}
+        (self.directory / "account.json").write_text(json.dumps(account))
+        return [f"rsm.config.storage.gcs.bucket.name={BUCKET}", f"rsm.config.storage.gcs.endpoint.url=http://127.0.0.1:{self.server_port}",
+                f"rsm.config.storage.gcs.credentials.path={self.directory / 'account.json'}"]
+
+    def stop(self) -> None:
+        self.shutdown()
+        self.server_close()
+
+
+class GoogleStorageHandler(http.server.BaseHTTPRequestHandler):
+    protocol_version = "HTTP/1.1"
+    server: GoogleStorageMock
+
+    def handle_request(self) -> None:
+        url = urllib.parse.urlsplit(self.path)
+        bucket, _, key = urllib.parse.unquote(url.path[1:]).partition("/")
+        body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
+        with self.server.lock:
+            if not self.headers.get("Authorization", "").startswith("Bearer ey"):
+                status, body = 401, b""
+            elif bucket != BUCKET:
+                status, body = 404, b""
+            else:
+                status, body = self.apply(key, body) if key else (200, self.listing(dict(urllib.parse.parse_qsl(url.query))))
+        self.send_response(status)
+        self.send_header("Content-Length", str(len(body)))
+        self.send_header("ETag", f'"{hashlib.sha256(body).hexdigest()}"')
+        self.send_header("Last-Modified", email.utils.formatdate(usegmt=True))
+        self.send_header("x-goog-generation", "1")
+        self.end_headers()
+        if self.command != "HEAD":
+            self.wfile.write(body)
+
+    do_GET = do_HEAD = do_PUT = do_DELETE = handle_request
+
+    def apply(self, key: str, body: bytes) -> tuple[int, bytes]:
+        objects = self.server.objects
+        if self.command == "PUT":
+            if self.headers.get("x-goog-if-generation-match") == "0" and key in objects:
+                self.server.rejected_writes += 1
+                return 412, b""
+            objects[key] = body
+            return 200, b""
+        if key not in objects:
+            return 404, b""
+        if self.command == "DELETE":
+            del objects[key]
+            return 204, b""
+        return 200, objects[key]
+
+    def listing(self, query: dict[str, str]) -> bytes:
+        keys = [key for key in sorted(self.server.objects) if key.startswith(query.get("prefix", "")) and key > query.get("start-after", "")]
+        entries = [f"<Contents><Key>{xml.sax.saxutils.escape(key)}</Key><Size>{len(self.server.objects[key])}</Size>"
+                   "<LastModified>2027-01-01T00:00:00Z</LastModified></Contents>" for key in keys]
+        return f"<ListBucketResult>{''.join(entries)}</ListBucketResult>".encode()
+
+    def log_message(self, *_: object) -> None:
+        pass
