@@ -5,6 +5,7 @@
 //! and the caller decides how to handle an unknown outcome. No wait outlasts the caller's deadline.
 
 mod actor;
+mod counting_network;
 mod list_offsets;
 mod view;
 
@@ -12,11 +13,13 @@ use std::cell::{Cell, Ref, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout_at};
 
 pub(crate) use self::actor::ClusterHandle;
+use self::counting_network::CountingNetwork;
 pub(crate) use self::list_offsets::{FoundOffsets, OffsetSpec, list_offsets};
 pub(crate) use self::view::{ClusterView, Node, TopicView};
 use super::settings::CommonSettings;
@@ -53,6 +56,7 @@ struct Shared {
     /// Held during a metadata refresh, so that only one is in flight.
     refresh_lock: tokio::sync::Mutex<()>,
     connectors: RefCell<BTreeMap<(Purpose, String, u16), Connector>>,
+    connections_made: Arc<AtomicU64>,
     /// Rotates the broker that is tried first for requests that any broker can serve.
     rotation: Cell<usize>,
 }
@@ -98,8 +102,14 @@ impl Cluster {
         if let Some(login) = &login {
             context.network = Arc::<SaslNetwork>::clone(login);
         }
+        let connections_made = Arc::default();
+        context.network = Arc::new(CountingNetwork {
+            inner: context.network,
+            connections: Arc::clone(&connections_made),
+        });
         Cluster(Rc::new(Shared {
             context,
+            connections_made,
             settings,
             login,
             view: RefCell::default(),
@@ -112,6 +122,10 @@ impl Cluster {
 
     pub(crate) fn settings(&self) -> &CommonSettings {
         &self.0.settings
+    }
+
+    pub(crate) fn connections_made(&self) -> u64 {
+        self.0.connections_made.load(Ordering::Relaxed)
     }
 
     pub(crate) fn random(&self) -> [u8; 16] {

@@ -1,6 +1,7 @@
 //! Reads a topic from the offsets in its table, and notices gaps and stalls.
 //!
-//! Invariant: the consumer never resets a position by itself.
+//! Invariants: the consumer never resets a position by itself. Records from a new connection are
+//! returned only after the source has shown that it still has the last rows that were read.
 
 use tokio::time::Instant;
 
@@ -8,9 +9,9 @@ use crate::error::{Result, TableError};
 use crate::progress::{Offsets, Position, Progress};
 use crate::resume::{Bounds, bounds, gap};
 use crate::worker::{FETCH_BYTES, POLL_TIME, STALL_TIME, Source, Worker};
-use milena_client::Consumer;
+use milena_client::{Consumer, IsolationLevel, OffsetSpec};
 use milena_registry::client::Transport;
-use milena_wire::model::{LeaderEpoch, Offset};
+use milena_wire::model::{LeaderEpoch, Offset, TopicPartition};
 use milena_wire::record::ConsumerRecord;
 
 /// Why the source has rejected a position.
@@ -24,6 +25,8 @@ pub(crate) struct Reader {
     /// Those at its start.
     bounds: Bounds,
     consumer: Consumer,
+    /// The connections that the consumer had made when the last rows were compared.
+    compared_connections: u64,
     /// The positions after the records that have been noted.
     pub read: Progress,
     /// The positions that were not at the end at the last check for a stall, and the time of the next.
@@ -47,6 +50,7 @@ impl Reader {
             source,
             bounds,
             consumer,
+            compared_connections: 0,
             read,
             waiting: (Offsets::new(), Instant::now() + STALL_TIME / 2),
         };
@@ -73,7 +77,10 @@ impl Reader {
     }
 
     /// The caller notes the records that it takes, and takes all before it calls another method.
-    pub(crate) async fn poll(&self) -> Result<std::result::Result<Vec<ConsumerRecord>, Rejection>> {
+    pub(crate) async fn poll<T: Transport>(
+        &mut self,
+        worker: &Worker<T>,
+    ) -> Result<std::result::Result<Vec<ConsumerRecord>, Rejection>> {
         let reason = match self
             .consumer
             .poll(POLL_TIME)
@@ -81,6 +88,7 @@ impl Reader {
             .map_err(TableError::from)
         {
             Err(TableError::Gap(reason)) => reason,
+            Ok(records) if !records.is_empty() => return self.admit(worker, records).await.map(Ok),
             result => return result.map(Ok),
         };
         let bounds = bounds(&self.consumer, &self.source.partitions).await?;
@@ -99,6 +107,38 @@ impl Reader {
                 (truncated, _) => Rejection::Truncated(truncated.unwrap_or(reason)),
             },
         ))
+    }
+
+    /// Returns the records, or none if they must be read again. A broker that has restarted can have
+    /// returned from a backup, and reused both its offsets and its leader epoch.
+    async fn admit<T: Transport>(
+        &mut self,
+        worker: &Worker<T>,
+        records: Vec<ConsumerRecord>,
+    ) -> Result<Vec<ConsumerRecord>> {
+        let connections = self.consumer.connections_made().await?;
+        if connections == self.compared_connections {
+            return Ok(records);
+        }
+        // The consumer's buffer can have records from both connections.
+        drop(records);
+        let bounds = bounds(&self.consumer, &self.source.partitions).await?;
+        let last_rows = worker.compare_last_rows(&self.source, &bounds, &self.read);
+        let is_shorter = |(index, position): (&i32, &Position)| {
+            bounds
+                .get(index)
+                .is_some_and(|(_, end)| *end < position.next_offset)
+        };
+        if self.read.partitions.iter().any(is_shorter)
+            || last_rows.await?.values().any(|is_equal| !is_equal)
+        {
+            // The next session discards the buffer, and finds the gap if the table has lost rows too.
+            return Err(TableError::Unavailable(
+                "the source no longer has records that were read from it".to_owned(),
+            ));
+        }
+        self.compared_connections = connections;
+        self.seek().await.map(|()| Vec::new())
     }
 
     /// Continues at the nearest offsets that the topic has.
@@ -143,27 +183,30 @@ impl Reader {
     /// Whether a partition has stayed at a position other than its end for two checks. A consumer waits
     /// without an error for a leader whose epoch has gone back. With `needs_all`, so has a partition
     /// without a leader.
-    pub(crate) async fn is_stalled(&mut self, needs_all: bool) -> Result<bool> {
+    pub(crate) async fn is_stalled<T: Transport>(
+        &mut self,
+        worker: &Worker<T>,
+        needs_all: bool,
+    ) -> Result<bool> {
         if Instant::now() < self.waiting.1 {
             return Ok(false);
         }
         self.note_positions().await?;
-        let ends = self.consumer.end_offsets(&self.source.partitions).await;
-        let ends = if needs_all {
-            ends?
-        } else {
-            ends.unwrap_or_default()
-        };
+        let latest = |name: &TopicPartition| (name.clone(), OffsetSpec::Latest);
+        let wanted = self.source.partitions.iter().map(latest).collect();
+        let admin = worker.renew_admin()?;
+        let ends = admin.list_offsets(wanted, IsolationLevel::ReadCommitted);
         let offsets = self.read.offsets();
-        let behind = ends.iter().filter_map(|(name, end)| {
-            Some((
-                name.partition,
-                *offsets
-                    .get(&name.partition)
-                    .filter(|next| **next != end.0)?,
-            ))
-        });
-        let behind = Offsets::from_iter(behind);
+        let mut behind = Offsets::new();
+        for (name, end) in ends.await? {
+            match (end, offsets.get(&name.partition)) {
+                (Ok(end), Some(next)) if end.offset != Some(Offset(*next)) => {
+                    behind.insert(name.partition, *next);
+                }
+                (Err(error), _) if needs_all => return Err(error.into()),
+                _ => {}
+            }
+        }
         let is_stalled = behind
             .iter()
             .any(|(index, next)| self.waiting.0.get(index) == Some(next));

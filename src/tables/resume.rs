@@ -86,7 +86,7 @@ impl<T: Transport> Worker<T> {
             let replaced = position
                 .last_row
                 .filter(|_| last_rows.get(index) == Some(&false));
-            let replaced = replaced.map(|(offset, _)| format!("partition {index} was truncated: it has another record at offset {offset} than the table"));
+            let replaced = replaced.map(|(offset, _)| format!("partition {index} was truncated: it has another record at offset {offset} than the table, or one after it that the table lacks"));
             if let Some(gap) = gap(*index, position.next_offset, (*start, *end)).or(replaced) {
                 accept(gap)?;
                 position = Position::at(position.next_offset.min(*end).max(*start));
@@ -99,45 +99,51 @@ impl<T: Transport> Worker<T> {
         })
     }
 
-    /// Returns for each partition whether its record at the offset of the table's last row equals that
-    /// row. Omits those that have no record there, as after retention or compaction.
-    async fn compare_last_rows(
+    /// Returns for each partition whether its last record before the position equals the table's last
+    /// row. Omits those that have no record from that row on, as after retention or compaction.
+    pub(crate) async fn compare_last_rows(
         &self,
         source: &Source,
         bounds: &Bounds,
         progress: &Progress,
     ) -> Result<BTreeMap<i32, bool>> {
+        // The offsets after the row had only markers and aborted records when they were read.
         let last_row = |name: &TopicPartition| {
-            let row = progress.partitions.get(&name.partition)?.last_row?;
+            let position = progress.partitions.get(&name.partition)?;
+            let row = position.last_row?;
             let (start, end) = bounds.get(&name.partition)?;
-            (*start..*end).contains(&row.0).then(|| (name.clone(), row))
+            let offsets = row.0.max(*start)..position.next_offset.min(*end);
+            (!offsets.is_empty()).then(|| (name.clone(), (offsets, row)))
         };
         let mut pending = BTreeMap::from_iter(source.partitions.iter().filter_map(last_row));
         let mut results = BTreeMap::new();
         let consumer = self.consumer("earliest", 16 << 10)?;
         consumer.assign(pending.keys().cloned()).await?;
-        for (name, (offset, _)) in &pending {
-            consumer.seek(name, Offset(*offset)).await?;
+        for (name, (offsets, _)) in &pending {
+            consumer.seek(name, Offset(offsets.start)).await?;
         }
         let mut deadline = Instant::now() + STALL_TIME;
         while !pending.is_empty() {
             for record in consumer.poll(POLL_TIME).await? {
-                let row = progress
-                    .partitions
-                    .get(&record.partition)
-                    .and_then(|position| position.last_row);
-                if let Some(row) = row.filter(|(offset, _)| *offset == record.offset.0) {
-                    results.insert(record.partition, fingerprint(&record) == row);
+                let name = TopicPartition::new(&*record.topic, record.partition);
+                let expected = pending.get(&name);
+                if let Some((_, row)) =
+                    expected.filter(|(offsets, _)| offsets.contains(&record.offset.0))
+                {
+                    results.insert(record.partition, fingerprint(&record) == *row);
                 }
             }
             for (name, (position, _)) in consumer.positions().await? {
-                if pending
-                    .get(&name)
-                    .is_some_and(|(offset, _)| position.0 > *offset)
-                {
+                let Some((offsets, _)) = pending.get_mut(&name) else {
+                    continue;
+                };
+                if position.0 > offsets.start {
+                    offsets.start = position.0;
+                    deadline = Instant::now() + STALL_TIME;
+                }
+                if offsets.is_empty() {
                     pending.remove(&name);
                     consumer.pause(&[name]).await?;
-                    deadline = Instant::now() + STALL_TIME;
                 }
             }
             if Instant::now() > deadline {

@@ -91,7 +91,7 @@ impl<'a, T: Transport> Session<'a, T> {
         let mut commit_at = Instant::now() + commit_interval;
         let mut remaining = u64::MAX;
         loop {
-            match self.reader.poll().await? {
+            match self.reader.poll(self.worker).await? {
                 Ok(records) => self.add_all(&records).await?,
                 Err(rejection) => self.handle_gap(rejection).await?,
             }
@@ -102,7 +102,7 @@ impl<'a, T: Transport> Session<'a, T> {
                 has_caught_up = remaining == 0;
             }
             let is_last = is_stopping() || until_end && has_caught_up;
-            let is_stalled = !is_last && self.reader.is_stalled(until_end).await?;
+            let is_stalled = !is_last && self.reader.is_stalled(self.worker, until_end).await?;
             let is_due = Instant::now() >= commit_at || self.buffer.files.len() >= FILES_MAX;
             if is_last || is_stalled || has_caught_up || is_due {
                 self.reader.note_positions().await?;
@@ -245,7 +245,7 @@ impl<'a, T: Transport> Session<'a, T> {
             };
             let results = self
                 .worker
-                .admin
+                .admin()
                 .alter_consumer_group_offsets(group, offsets.iter().map(commit).collect())
                 .await;
             if let Err(error) = results.and_then(|results| {

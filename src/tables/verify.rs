@@ -190,7 +190,7 @@ impl<T: Transport> Worker<T> {
 
     async fn is_compacted(&self, topic: &str) -> Result<bool> {
         let described = self
-            .admin
+            .admin()
             .describe_configs(vec![ConfigResource::new(ConfigResourceType::Topic, topic)])
             .await?;
         let entries = described

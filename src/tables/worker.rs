@@ -1,6 +1,6 @@
 //! What the tables of one process share, and their access to the source.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
@@ -23,7 +23,7 @@ pub(crate) const STALL_TIME: Duration = Duration::from_secs(60);
 /// Copies topics to tables, and compares them. Its futures can run concurrently on one thread.
 pub struct Worker<T> {
     client: Client,
-    pub(crate) admin: Admin,
+    admin: RefCell<Admin>,
     pub(crate) decoder: Decoder<T>,
     pub(crate) lake: Lake,
     pub(crate) memory: Memory,
@@ -61,7 +61,7 @@ impl<T: Transport> Worker<T> {
         let mut decoder = Decoder::new(registry, Rc::new(CodecCache::new(memory_bytes / 8)));
         decoder.is_strict = true;
         Ok(Worker {
-            admin: client.admin()?,
+            admin: RefCell::new(client.admin()?),
             client,
             decoder,
             lake,
@@ -79,6 +79,17 @@ impl<T: Transport> Worker<T> {
         self.memory.buffered_bytes.get()
     }
 
+    pub(crate) fn admin(&self) -> Admin {
+        self.admin.borrow().clone()
+    }
+
+    /// Replaces the admin client. A client never accepts a lower leader epoch than it has seen, so the
+    /// old one cannot reach a source that has returned from a backup.
+    pub(crate) fn renew_admin(&self) -> Result<Admin> {
+        self.admin.replace(self.client.admin()?);
+        Ok(self.admin())
+    }
+
     /// `reset` is `auto.offset.reset`, and `fetch_bytes` the limit for each partition.
     pub(crate) fn consumer(&self, reset: &str, fetch_bytes: usize) -> Result<Consumer> {
         Ok(self.client.consumer(&[
@@ -93,9 +104,9 @@ impl<T: Transport> Worker<T> {
     }
 
     pub(crate) async fn describe(&self, topic: &str) -> Result<Source> {
-        let cluster = self.admin.describe_cluster(false).await?;
-        let described = self
-            .admin
+        let admin = self.admin();
+        let cluster = admin.describe_cluster(false).await?;
+        let described = admin
             .describe_topics(vec![topic.to_owned()])
             .await?
             .remove(topic);
@@ -133,9 +144,12 @@ impl<T: Transport> Worker<T> {
                 .keys()
                 .map(|index| (TopicPartition::new(topic, *index), spec));
             let listed = self
-                .admin
+                .admin()
                 .list_offsets(partitions.collect(), IsolationLevel::ReadCommitted)
                 .await?;
+            if listed.values().any(std::result::Result::is_err) {
+                self.renew_admin()?;
+            }
             let found = listed
                 .into_iter()
                 .map(|(name, listed)| Ok((name.partition, listed?.offset)));

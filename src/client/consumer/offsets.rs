@@ -70,6 +70,17 @@ impl Consumer {
             .await
     }
 
+    /// Returns how many connections the consumer has made. While the number stays the same, all its
+    /// records are from broker processes that it was already connected to.
+    ///
+    /// # Errors
+    /// Returns [`ClientError::Closed`] if the consumer is closed.
+    #[doc(hidden)]
+    pub async fn connections_made(&self) -> Result<u64, ClientError> {
+        self.execute(|actor, _, reply| drop(reply.send(Ok(actor.cluster().0.connections_made()))))
+            .await
+    }
+
     /// Seeks to the log start offset of each partition.
     ///
     /// # Errors

@@ -1,4 +1,4 @@
-"""A table from Apache Kafka continues in a promoted mirror, stops at a truncation, and can be in Azure."""
+"""A table from Apache Kafka continues in a promoted mirror, stops at a truncation, and can be in Google's and Azure's stores."""
 
 import pathlib
 import shutil
@@ -9,7 +9,7 @@ from engines import pyiceberg
 import harness
 from checks import check, equal, has
 from harness import wait_until
-from harness.stores import BUCKET, Azurite
+from harness.stores import BUCKET, Azurite, GoogleStorageMock
 
 LAKE = ["--warehouse", "moving-lake"]
 
@@ -18,16 +18,51 @@ def milena(broker: harness.Broker, *arguments: object, status: int | None = 0, s
     return harness.milena(*arguments, "--bootstrap-server", broker.bootstrap, status=status, stdin=stdin, seconds=180).text
 
 
-def produce(broker: harness.Broker, numbers: range) -> None:
-    milena(broker, "produce", "moving", stdin="".join(f"{number}\n" for number in numbers))
+def produce(broker: harness.Broker, numbers: range, topic: str = "moving") -> None:
+    milena(broker, "produce", topic, stdin="".join(f"{number}\n" for number in numbers))
 
 
 def sync(broker: harness.Broker, *options: str, status: int = 0) -> str:
     return milena(broker, "tables", "sync", "moving", *LAKE, "--until-end", *options, status=status)
 
 
-def values() -> list[int]:
-    return sorted(map(int, pyiceberg(str(pathlib.Path("moving-lake/moving").absolute()))["kafka_value"].to_pylist()))
+def values(topic: str = "moving") -> list[int]:
+    return sorted(map(int, pyiceberg(str(pathlib.Path("moving-lake", topic).absolute()))["kafka_value"].to_pylist()))
+
+
+def restore(node: harness.Milena) -> None:
+    node.stop()
+    shutil.rmtree(node.data_dir)
+    shutil.move("backup", node.data_dir)
+    node.start()
+
+
+def returning_source(node: harness.Milena) -> None:
+    """The lost records are first only in the worker's buffer, and then in the table."""
+    for topic, interval in (("buffered", "1h"), ("committed", "100ms")):
+        milena(node, "topics", "create", topic, "-p", "1")
+        produce(node, range(10), topic)
+        node.stop()
+        shutil.copytree(node.data_dir, "backup")
+        node.start()
+        worker = harness.Process("the worker", pathlib.Path(f"{topic}.log"))
+        options = ["--commit-interval", interval, "--bootstrap-server", node.bootstrap]
+        worker.launch([harness.milena_binary(), "tables", "sync", topic, *LAKE, *options])
+        wait_until("the worker commits", lambda worker=worker: "committed 10 rows" in worker.output())
+        produce(node, range(10, 20), topic)
+        # Nothing shows that the worker has buffered them.
+        time.sleep(2)
+        worker.pause()
+        restore(node)
+        produce(node, range(100, 130), topic)
+        worker.resume()
+        if topic == "buffered":
+            wait_until("the worker commits again", lambda worker=worker: "committed 30 rows" in worker.output())
+            equal(values(topic), [*range(10), *range(100, 130)])
+        else:
+            wait_until("the table stops", lambda worker=worker: "it has another record at offset 19" in worker.output())
+            equal(values(topic), list(range(20)))
+        worker.kill()
 
 
 def run() -> None:
@@ -59,10 +94,7 @@ def run() -> None:
         node.start()
         produce(node, range(200, 210))
         sync(node)
-        node.stop()
-        shutil.rmtree(node.data_dir)
-        shutil.move("backup", node.data_dir)
-        node.start()
+        restore(node)
         has(sync(node, status=1), "it ends at offset 200, and the table at offset 210", "--skip-gaps")
         # These records have the leader epoch of the lost ones.
         produce(node, range(300, 320))
@@ -91,15 +123,32 @@ def run() -> None:
         worker.resume()
         wait_until("the worker passes the gap", lambda: values()[-1] == 404)
         has(worker.output(), "to 224 of partition 0 were deleted")
-        node.stop()
-        shutil.rmtree(node.data_dir)
-        shutil.move("backup", node.data_dir)
-        node.start()
+        restore(node)
         produce(node, range(500, 520))
         wait_until("the worker continues", lambda: values()[-1] == 519)
         has(worker.output(), "truncat")
         equal(len(values()), len(set(values())), "the number of rows")
         worker.stop()
+
+    with check("a running worker notices a restored source that has grown past its position in the same leader epoch"):
+        returning_source(node)
+
+    with check("a table can be in Google Cloud Storage"):
+        store = GoogleStorageMock(pathlib.Path("google").absolute())
+        pathlib.Path("google.properties").write_text("\n".join(store.start()))
+        lake = ["--warehouse", f"gs://{BUCKET}/lake", "--lake-config", "google.properties", "--bootstrap-server", node.bootstrap]
+        milena(node, "topics", "create", "searched", "-p", "2")
+        workers = [harness.Process(f"worker {index}", pathlib.Path(f"google-{index}.log")) for index in range(2)]
+        for worker in workers:
+            worker.launch([harness.milena_binary(), "tables", "sync", "searched", "--commit-interval", "100ms", *lake])
+        for step in range(20):
+            produce(node, range(step * 10, step * 10 + 10), "searched")
+        wait_until("the table has each record", lambda: "200 equal" in harness.milena("tables", "verify", "searched", *lake, status=None).text)
+        for worker in workers:
+            worker.stop()
+        harness.milena("tables", "verify", "searched", *lake)
+        equal(store.rejected_writes > 0, True, "whether a stale worker was fenced")
+        store.stop()
 
     with check("a table can be in Azure Blob Storage"):
         azurite = Azurite(pathlib.Path("azurite").absolute())
