@@ -123,8 +123,11 @@ def run() -> None:
         worker.resume()
         wait_until("the worker passes the gap", lambda: values()[-1] == 404)
         has(worker.output(), "to 224 of partition 0 were deleted")
+        # The log grows past its position, and its clients may remember a higher leader epoch than the log has.
+        worker.pause()
         restore(node)
         produce(node, range(500, 520))
+        worker.resume()
         wait_until("the worker continues", lambda: values()[-1] == 519)
         has(worker.output(), "truncat")
         equal(len(values()), len(set(values())), "the number of rows")
