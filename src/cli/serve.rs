@@ -255,7 +255,9 @@ fn ready_line(broker: &BrokerHandle, config: &ServerConfig) -> String {
     let registry = config
         .registry()
         .zip(broker.registry_address())
-        .map(|(registry, address)| format!("{REGISTRY_AT}{}, ", registry.https.url(address)));
+        .map(|(registry, address)| {
+            format!("{REGISTRY_AT}{}, ", registry.endpoint.https.url(address))
+        });
     format!(
         "milena {} is ready: listening on {}, {}{}data in {}",
         env!("CARGO_PKG_VERSION"),

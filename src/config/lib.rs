@@ -8,6 +8,8 @@
 
 mod addresses;
 #[doc(hidden)]
+pub mod api_endpoint;
+#[doc(hidden)]
 pub mod audit;
 mod authorizer;
 mod cluster;

@@ -352,7 +352,7 @@ fn https_names(
         ),
         (
             registry::TLS_NAME,
-            registry::read(values, listeners)?.map(|it| it.https),
+            registry::read(values, listeners)?.map(|registry| registry.endpoint.https),
         ),
     ];
     let with_tls = servers

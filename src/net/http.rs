@@ -57,6 +57,8 @@ const UPLOAD_RATE_MIN: (usize, Duration) = (32 << 10, Duration::from_secs(1));
 
 /// A request with its complete body. Over TLS, its extensions have the peer's `Principal`.
 pub type Request = hyper::Request<Bytes>;
+/// A request without its body.
+pub type Head = hyper::http::request::Parts;
 pub type Response = hyper::Response<Body>;
 
 /// The limits and the encryption of a server. The default suits probes and scrapers.

@@ -53,20 +53,14 @@
 //! ```
 
 mod audit_log;
-#[doc(hidden)]
-pub mod bootstrap_users;
 mod broker_thread;
 mod builder;
-mod certificate_watch;
 mod cleaner;
-mod cluster_min_isr;
 mod connection_acceptor;
 #[doc(hidden)]
 pub mod connection_limits;
-mod console;
 mod controller_listeners;
 mod data_threads;
-mod deletion_hold;
 mod directories;
 mod disks;
 mod embedded_cluster;
@@ -76,32 +70,21 @@ mod fatal;
 mod fetchers;
 mod groups;
 mod guards;
-mod http_logins;
-mod http_server;
-mod jwks;
 mod lifecycle;
 mod listeners;
-mod load_reports;
-mod local_thread;
 mod memory_pools;
-mod metadata_expiry;
 mod metadata_listeners;
 mod metadata_log;
-mod mirrors;
 #[doc(hidden)]
 pub mod object_store;
 mod quorum;
 mod registrations;
-mod registry;
 mod running;
 mod share_partitions;
 mod share_state;
 mod startup;
 mod state_limits;
-mod tables;
-mod tier_guard;
 mod tier_reader;
-mod tier_tasks;
 mod tiering;
 mod tls;
 mod transactions;
@@ -110,7 +93,7 @@ mod world;
 
 use std::pin::Pin;
 use std::sync::atomic::AtomicUsize;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use actix::prelude::*;
@@ -119,10 +102,9 @@ use tokio::sync::{mpsc, watch};
 
 use self::guards::Guards;
 use milena_actors::cleaner::StopCleaning;
-use milena_actors::partition::opener::PartitionOpener;
-use milena_actors::partition::settings::SettingsSource;
 use milena_actors::runtime::panic_watch::{OnPanic, PanicWatch};
 use milena_api::client_metrics::ClientMetrics;
+use milena_api::gateway::StaticConfig;
 use milena_api::throttling::ConnectionRateLimiter;
 use milena_config::ServerConfig;
 use milena_metadata::Image;
@@ -138,7 +120,15 @@ pub use crate::embedding::{
 use crate::embedding::{
     Command, InProcess, PartitionContext, StopResultSender, stop_result_channel,
 };
+use crate::handles::{Handles, LoginRules};
 use crate::monitoring::{Monitoring, Stage};
+use crate::sites::{Ports, SiteError, Sites};
+#[doc(hidden)]
+pub use crate::tasks::bootstrap_users;
+use crate::tasks::{
+    cluster_min_isr, deletion_hold, jwks, load_reports, metadata_expiry, mirrors, tables,
+    tier_tasks,
+};
 use broker_thread::BrokerThread;
 #[doc(hidden)]
 pub use broker_thread::spawn_with_metadata;
@@ -150,7 +140,6 @@ use disks::Disks;
 pub use embedded_cluster::{EmbeddedCluster, EmbeddedClusterError};
 pub use environment::Environment;
 pub use errors::StartError;
-use http_server::Sites;
 #[cfg(any(test, feature = "simulation"))]
 pub(crate) use lifecycle::run_broker;
 use listeners::Listeners;
@@ -290,20 +279,16 @@ impl Broker {
             fatal_panic,
         );
         let quorum = connect_quorum(starting.await, &world, &services, &parts).await?;
-        parts.controller_tasks.start(&quorum, &parts.opening);
+        let shared = (&image, &guards, &monitoring, &sites);
+        let inputs = (&config, &environment, &world);
+        let handles = handles(inputs, &parts, &quorum, &disks, shared);
+        parts.controller_tasks.start(&quorum, parts.opening);
         let running = Running {
             registration: startup::registration(&config, world.incarnation, &disks, &bound),
-            image,
+            handles,
             guards,
             client_metrics: Arc::new(ClientMetrics::new(&config.tables(), world.clock)),
-            shutdown: Shutdown::new(),
             quota: parts.quota,
-            is_broker: config.is_broker(),
-            router: parts.router,
-            groups: parts.groups,
-            transactions: parts.transactions,
-            share_state: parts.share_state,
-            schema_log: parts.schema_log,
             shares: parts.shares.connect(&quorum),
             cleaner: parts.cleaner,
             cleaner_memory: parts.cleaner_memory,
@@ -319,13 +304,13 @@ impl Broker {
             tls,
             monitoring,
             sites,
+            tables: None,
             broker_epoch: -1,
             shutdown_timeout: Duration::from_millis(config.engine.shutdown_timeout_ms),
             core,
         };
-        let settings = only_settings(parts.opening);
         let entering = running.enter(fatal.clone(), &config, &environment, &world);
-        Ok((entering.await?).serve(&config, &environment, world, bound, settings, fatal))
+        Ok((entering.await?).serve(&config, &environment, world, bound, fatal))
     }
 }
 
@@ -347,14 +332,46 @@ async fn connect_quorum(
     // The cleaner's timer would keep it alive after a failed start.
     let quorum = started.inspect_err(|_| parts.cleaner.do_send(StopCleaning))?;
     quorum.begin_with(&world.first_records).await?;
-    services.connect(&quorum, &parts.router);
+    services.connect(&quorum, &parts.routers.partitions);
     Ok(quorum)
 }
 
-/// Keeps the settings and drops the rest, which would prevent the log directories from being
-/// released.
-fn only_settings(opening: PartitionOpener) -> SettingsSource {
-    opening.settings
+fn handles(
+    (config, environment, world): (&ServerConfig, &Environment, &World),
+    parts: &MetadataListeners,
+    quorum: &Quorum,
+    disks: &Disks,
+    (image, guards, monitoring, sites): (&Arc<ArcSwap<Image>>, &Guards, &Monitoring, &Sites),
+) -> Handles {
+    Handles {
+        node: config.node.id,
+        incarnation: world.incarnation,
+        is_broker: config.is_broker(),
+        is_clustered: quorum.heartbeats.is_some(),
+        is_simulated: world.one_thread,
+        facts: Arc::new(StaticConfig::new(
+            disks.cluster_id.clone(),
+            config.node.id,
+            config.tables(),
+        )),
+        image: Arc::clone(image),
+        settings: Arc::clone(&parts.opening.settings),
+        controller: quorum.controller.clone(),
+        routers: parts.routers.clone(),
+        log_dirs: Arc::clone(&disks.log_dirs),
+        hold: disks.hold.clone(),
+        registry: sites.registry_link.clone(),
+        authorization: guards.authorization.clone(),
+        audit: guards.audit.log.clone(),
+        metrics: environment.metrics.clone(),
+        reporter: monitoring.reporter.clone(),
+        shutdown: Shutdown::new(),
+        clock: world.clock,
+        random: Arc::clone(&environment.random),
+        disk: Arc::clone(&environment.disk),
+        threads: world.threads.clone(),
+        outside: Arc::clone(&world.outside),
+    }
 }
 
 /// Loads the TLS certificates, then binds the client listeners and the monitoring port.
@@ -366,14 +383,14 @@ fn open(
 ) -> Result<(Arc<Tls>, Vec<Listener>, Monitoring, Sites), StartError> {
     let tls = Tls::load(config, world)?;
     tls.follow(image, &environment.metrics, world.clock);
-    let registry = registry::load(config, world)?;
-    let mut sites = Sites {
-        console: console::load(config, world)?,
-        registry_link: registry::link(config, &registry),
-        registry,
-        tables: None,
+    let ports = Ports {
+        network: &world.outside,
+        is_simulated: world.one_thread,
+        metrics: &environment.metrics,
+        clock: world.clock,
     };
-    sites.watch_certificates(&environment.metrics, world.clock);
+    let sites = Sites::load(config, &ports)
+        .map_err(|SiteError { listener, source }| StartError::Listener { listener, source })?;
     let bound = listeners::bind(&config.listeners.open, config, world.network.as_ref())?;
     let monitoring = Monitoring::open(
         config,
@@ -424,17 +441,18 @@ impl Running {
         self.start_monitoring(config, environment, world);
         let metadata = &self.metadata.clone();
         let sets_hold = self.disks.hold.is_requested();
-        match startup::enter(&self, metadata, fatal, world.clock).await {
+        match startup::enter(&self, metadata, fatal).await {
             Ok(broker_epoch) => {
                 self.broker_epoch = broker_epoch;
-                if self.is_broker {
+                if self.handles.is_broker {
                     let deleted = metadata.send(TakeDeletedTopics).await.unwrap_or_default();
                     self.finish_directory_startup(config.node.id, deleted);
                 }
-                deletion_hold::start_review(&self, environment, world.clock, sets_hold);
+                deletion_hold::start_review(&self.handles, self.disks.tier.get(), sets_hold);
                 self.disks.tier.surveys.finish_startup().await;
-                bootstrap_users::store_at_startup(&self, config, environment).await;
-                cluster_min_isr::start(&self, config.tables()).await;
+                bootstrap_users::store_at_startup(&self.handles, config).await;
+                cluster_min_isr::start(&self.handles, config.tables(), self.quorum.began_empty)
+                    .await;
                 Ok(self)
             }
             Err(reason) => {
@@ -451,22 +469,23 @@ impl Running {
         environment: &Environment,
         world: World,
         bound: Vec<Listener>,
-        settings: SettingsSource,
         fatal: watch::Receiver<Option<Fatal>>,
     ) -> Started {
-        let mut parts = self.acceptor_parts(config, environment, world.clock, settings.clone());
-        parts.faults.clone_from(&world.faults);
-        parts.token_keys = jwks::begin(
-            config,
-            &config.listeners.open,
-            environment,
-            &world.outside,
-            &self.shutdown,
-        );
-        self.monitoring.require_token_keys(&parts.token_keys);
+        let logins = LoginRules {
+            sasl: config.sasl.listeners.clone(),
+            token_keys: jwks::begin(
+                config,
+                &config.listeners.open,
+                (&environment.disk, &environment.metrics.problems),
+                &world.outside,
+                &self.handles.shutdown,
+            ),
+        };
+        self.monitoring.require_token_keys(&logins.token_keys);
+        let parts = self.acceptor_parts(config, environment, &world, logins.clone());
         self.quota.set_admission(ConnectionRateLimiter {
             quotas: Arc::clone(&parts.quotas),
-            image: Arc::clone(&self.image),
+            image: Arc::clone(&self.handles.image),
             clock: world.clock,
         });
         let pools = memory_pools::Pools {
@@ -482,47 +501,26 @@ impl Running {
         let network = Arc::clone(&world.network);
         self.open_listeners(config, network, bound, Arc::clone(&acceptors));
         let network = world.for_own_clients(config, environment);
-        let world = World { network, ..world };
-        metadata_expiry::begin(&self, config, world.clock);
-        load_reports::begin(&self);
-        tier_tasks::start_tasks(&self, config, environment, world.clock);
+        let handles = &self.handles.clone();
+        metadata_expiry::begin(handles, config);
+        load_reports::begin(handles);
+        let tier = &self.disks.tier;
+        let tiering = tier.tiering.get().and_then(Weak::upgrade);
+        tier_tasks::start_tasks(handles, config, tier.get(), tiering);
         self.monitoring.health.enter(Stage::Serving);
-        let mut started = self.with_handle(config, world.clone(), settings, &acceptors, fatal);
-        // The users of controller listeners cannot log in to the console or the registry.
-        let open = &config.listeners.open;
-        parts
-            .sasl
-            .retain(|name, _| open.iter().any(|listener| listener.name == *name));
+        let mut started = self.with_handle(config, network, &acceptors, fatal);
+        let in_process = &started.handle.in_process;
         let running = &mut started.running;
-        #[cfg(any(test, feature = "registry"))]
-        registry::service::start(
-            &mut running.sites.registry,
-            config,
-            &parts,
-            running.shutdown.clone(),
-        );
-        let in_process = Arc::clone(&started.handle.in_process);
+        running.sites.start(config, handles, logins, in_process);
+        let places = running.threads.list();
         mirrors::start(
-            running,
+            handles,
             config,
-            environment,
-            &world,
-            Arc::clone(&in_process),
+            &mut running.mirrors,
+            places,
+            Arc::clone(in_process),
         );
-        tables::start(
-            running,
-            config,
-            environment,
-            &world,
-            Arc::clone(&in_process),
-        );
-        console::start(
-            &mut running.sites.console,
-            config,
-            parts,
-            in_process,
-            world.outside,
-        );
+        running.tables = tables::start(handles, config, in_process);
         started
     }
 
@@ -534,11 +532,11 @@ impl Running {
         acceptors: Arc<[Addr<ConnectionAcceptor>]>,
     ) {
         let quota = self.quota.clone();
-        let shutdown = self.shutdown.clone();
+        let shutdown = self.handles.shutdown.clone();
         let tls = Arc::clone(&self.tls);
         // The dynamic settings may be stricter than the file, so they apply before the first
         // handshake.
-        tls.renew(&self.image.load());
+        tls.renew(&self.handles.image.load());
         let mut listeners = Listeners::new(config, network, tls, acceptors, quota, shutdown);
         for (named, listener) in config.listeners.open.iter().zip(bound) {
             listeners.open(&named.name, listener);
@@ -549,30 +547,29 @@ impl Running {
     fn with_handle(
         self,
         config: &ServerConfig,
-        world: World,
-        settings: SettingsSource,
+        network: Arc<dyn Network>,
         acceptors: &[Addr<ConnectionAcceptor>],
         fatal: watch::Receiver<Option<Fatal>>,
     ) -> Started {
         let (commands, receiver) = mpsc::unbounded_channel();
         let (stop_result_tx, end) = stop_result_channel();
         let context = PartitionContext {
-            image: Arc::clone(&self.image),
+            image: Arc::clone(&self.handles.image),
             broker: config.node.id,
-            router: self.router.clone(),
-            clock: world.clock,
+            router: self.handles.routers.partitions.clone(),
+            clock: self.handles.clock,
             majority_time: self.disks.hold.majority_time().clone(),
             limits: connection_acceptor::data_limits(config),
-            settings,
-            shutdown: self.shutdown.clone(),
+            settings: Arc::clone(&self.handles.settings),
+            shutdown: self.handles.shutdown.clone(),
         };
         let in_process = InProcess {
-            network: world.network,
+            network,
             listener: config.listeners.inter_broker.clone(),
             has_authorizer: self.guards.authorization.is_some(),
             broker: config.node.id,
-            image: Arc::clone(&self.image),
-            shutdown: self.shutdown.clone(),
+            image: Arc::clone(&self.handles.image),
+            shutdown: self.handles.shutdown.clone(),
             quota: self.quota.clone(),
             acceptors: acceptors.iter().cloned().map(Addr::recipient).collect(),
             turn: AtomicUsize::new(0),
@@ -580,9 +577,9 @@ impl Running {
         let listening = self.listeners.as_ref().map(Listeners::listening);
         let handle = BrokerHandle {
             cluster_id: self.disks.cluster_id.clone(),
-            image: Arc::clone(&self.image),
+            image: Arc::clone(&self.handles.image),
             fatal: fatal.clone(),
-            shutdown: self.shutdown.clone(),
+            shutdown: self.handles.shutdown.clone(),
             listening: listening.unwrap_or_default(),
             http: Arc::clone(&self.monitoring.address),
             console: Arc::clone(&self.sites.console.address),

@@ -8,10 +8,14 @@
 pub mod backup;
 pub mod broker;
 mod embedding;
+mod handles;
 mod monitoring;
 #[cfg(any(test, feature = "simulation"))]
 pub mod simulation;
+mod sites;
+mod tasks;
 pub mod testing;
+mod threads;
 
 // The examples in the documentation import this crate as `milena`.
 #[doc(hidden)]

@@ -6,6 +6,7 @@
 //! and reads shared gauges; it sends no messages to partitions or groups.
 
 mod burrow;
+mod certificate_watch;
 mod clock_watch;
 mod cluster_families;
 mod disk_trend;
@@ -43,6 +44,7 @@ use tokio::runtime::RuntimeMetrics;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
+pub(crate) use self::certificate_watch::CertificateWatch;
 pub(crate) use self::disk_watchdog::DiskWatchdog;
 pub(crate) use self::end_offsets::EndOffsetsOfNode;
 pub(crate) use self::health::{Health, Stage};

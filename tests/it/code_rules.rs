@@ -17,7 +17,27 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("src/server/backup", &[]),
     ("src/server/monitoring", &[]),
     ("src/server/embedding", &[]),
-    ("src/server/broker", &["backup", "embedding", "monitoring"]),
+    ("src/server/threads", &[]),
+    ("src/server/handles", &["monitoring"]),
+    (
+        "src/server/tasks",
+        &["backup", "embedding", "handles", "monitoring", "threads"],
+    ),
+    (
+        "src/server/sites",
+        &["embedding", "handles", "monitoring", "tasks", "threads"],
+    ),
+    (
+        "src/server/broker",
+        &[
+            "embedding",
+            "handles",
+            "monitoring",
+            "sites",
+            "tasks",
+            "threads",
+        ],
+    ),
     ("src/server/testing", &["broker"]),
     ("src/server/simulation", &["broker"]),
 ];
@@ -167,7 +187,8 @@ fn is_test(path: &Path) -> bool {
 
 /// Returns the `file:line` and the code of each line of a module, without comments and tests.
 fn product_lines(module: &str) -> Vec<(String, String)> {
-    let mut files = rust_files(Path::new(module));
+    let directory = Some(Path::new(module)).filter(|path| path.exists());
+    let mut files = directory.map(rust_files).unwrap_or_default();
     files.extend(Some(Path::new(module).with_extension("rs")).filter(|path| path.exists()));
     let mut lines = Vec::new();
     for path in files.iter().filter(|path| !is_test(path)) {

@@ -1,7 +1,7 @@
 //! The messages of OpenID Connect's authorization code flow with PKCE (RFC 7636), with which a user
 //! of the web console obtains an OAUTHBEARER token.
 //!
-//! `server::broker::console` sends them. Invariants: secrets travel only over HTTPS or loopback, and
+//! `server::sites::console` sends them. Invariants: secrets travel only over HTTPS or loopback, and
 //! appear neither in `Debug` output nor in an error.
 
 use core::net::IpAddr;

@@ -12,28 +12,17 @@ use std::time::Duration;
 
 use actix::WeakAddr;
 use actix::prelude::*;
-use arc_swap::ArcSwap;
 
 use super::tls::{ChangedListeners, Tls};
 use crate::embedding::InProcessConnection;
-
-use crate::monitoring::{EndOffsetsOfNode, Reporter};
-use milena_actors::control_plane::ControllerRequest;
-use milena_actors::groups::router::GroupRouter;
-use milena_actors::log_dir::assignment::LogDirs;
+use crate::handles::{Handles, LoginRules};
+use crate::monitoring::EndOffsetsOfNode;
 use milena_actors::mover::Mover;
-use milena_actors::partition::host::PartitionRouter;
-use milena_actors::partition::settings::SettingsSource;
-use milena_actors::runtime::clock::Clock;
 use milena_actors::runtime::compute_threads::ComputeThreads;
 use milena_actors::runtime::connection::{ConnectionActor, Opening};
-use milena_actors::runtime::majority_time::MajorityTime;
 use milena_actors::runtime::panic_watch::{OnPanic, PanicWatch};
 use milena_actors::runtime::placement::Placement;
-use milena_actors::schema_log::SchemaLog;
-use milena_actors::transactions::router::TransactionRouter;
 use milena_api::affinity::ThreadLoads;
-use milena_api::authorization::Authorization;
 use milena_api::client_metrics::ClientMetrics;
 use milena_api::cold_read_limits::ColdReadLimits;
 use milena_api::connection::Connection;
@@ -44,12 +33,10 @@ use milena_api::dispatch::{Dispatcher, MovedDispatcher};
 use milena_api::faults::{ConnectionFaults, NodeFaults};
 use milena_api::fetch_session::FetchSessions;
 use milena_api::gateway::{
-    Controller, Directories, Gateway, Groups, Levels, QuorumState, ShareDelivery, ShareStateAccess,
-    StaticConfig, Transactions,
+    Controller, Directories, Gateway, Groups, Levels, QuorumState, ShareDelivery, Transactions,
 };
 use milena_api::growth_memory::GrowthMemory;
-use milena_api::registry_link::RegistryLink;
-use milena_api::sasl::{Authenticated, Authenticator, ClusterUsers, MovedLogin, TokenKeys};
+use milena_api::sasl::{Authenticated, Authenticator, MovedLogin};
 use milena_api::table::request_times;
 use milena_api::throttling::ClientQuotas;
 use milena_config::ServerConfig;
@@ -62,14 +49,12 @@ use milena_net::{
 };
 use milena_quorum::metadata::GetPartitionChanges;
 use milena_quorum::raft::{ChangeMember, QuorumStatus};
-use milena_security::sasl::Rules;
 use milena_storage::ProducerMemory;
 use milena_telemetry::audit::AuditLog;
 use milena_telemetry::connection_metrics::ConnectionMetrics;
 use milena_telemetry::log_levels::LogLevels;
 use milena_telemetry::metrics::Metrics;
 use milena_telemetry::warnings::RateLimitedWarnings;
-use milena_wire::CollectTree as _;
 
 /// The timeout of a request to a partition actor.
 const PARTITION_TIMEOUT: Duration = Duration::from_secs(30);
@@ -78,36 +63,21 @@ const NEVER: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
 /// The dependencies of a connection acceptor, which are sent to its arbiter.
 #[derive(Clone)]
 pub(super) struct AcceptorParts {
-    pub(super) image: Arc<ArcSwap<Image>>,
-    pub(super) facts: Arc<StaticConfig>,
-    pub(super) authorization: Option<Arc<Authorization>>,
-    pub(super) audit: AuditLog,
+    pub(super) handles: Handles,
+    pub(super) logins: LoginRules,
     pub(super) quotas: Arc<ClientQuotas>,
     pub(super) client_metrics: Arc<ClientMetrics>,
-    pub(super) controller: Recipient<ControllerRequest>,
     pub(super) quorum: Recipient<QuorumStatus>,
     pub(super) members: Recipient<ChangeMember>,
     pub(super) metadata: Recipient<GetPartitionChanges>,
-    pub(super) reporter: Reporter,
-    pub(super) log_dirs: Arc<LogDirs>,
     pub(super) mover: Addr<Mover>,
     pub(super) log_levels: Option<Arc<LogLevels>>,
     pub(super) tls: Arc<Tls>,
-    pub(super) router: PartitionRouter,
-    pub(super) groups: GroupRouter,
-    pub(super) transactions: TransactionRouter,
-    pub(super) share_state: ShareStateAccess,
-    pub(super) schema_log: SchemaLog,
-    pub(super) registry: Option<Arc<RegistryLink>>,
     pub(super) shares: ShareDelivery,
-    pub(super) clock: Clock,
-    pub(super) majority_time: MajorityTime,
     pub(super) limits: DataLimits,
-    pub(super) settings: SettingsSource,
     pub(super) sessions_max: usize,
     /// The maximum number of partitions in all fetch sessions of one arbiter.
     pub(super) session_partitions_max: usize,
-    pub(super) random: Arc<dyn Fn() -> [u8; 16] + Send + Sync>,
     pub(super) context: ConnectionContext,
     pub(super) descriptions: DescriptionTurns,
     pub(super) growth: GrowthMemory,
@@ -115,12 +85,7 @@ pub(super) struct AcceptorParts {
     pub(super) cold_reads: ColdReadLimits,
     pub(super) loads: ThreadLoads,
     pub(super) compute: ComputeThreads,
-    pub(super) metrics: Metrics,
     pub(super) on_panic: OnPanic,
-    /// The SASL rules of each listener that requires SASL.
-    pub(super) sasl: BTreeMap<String, Arc<Rules>>,
-    /// The OAUTHBEARER keys of each listener that accepts tokens.
-    pub(super) token_keys: BTreeMap<String, Arc<TokenKeys>>,
     pub(super) faults: Option<NodeFaults>,
 }
 
@@ -220,55 +185,56 @@ pub(super) struct ConnectionAcceptor {
 
 impl ConnectionAcceptor {
     fn new(parts: AcceptorParts, thread: usize, siblings: Siblings) -> ConnectionAcceptor {
-        let authenticators = authenticators(&parts);
+        let authenticators = parts.logins.authenticators(&parts.handles);
         let data = data_path(&parts, thread);
-        let lease = Arc::clone(parts.router.lease());
+        let handles = parts.handles;
+        let lease = Arc::clone(handles.routers.partitions.lease());
         let groups = Groups {
-            router: parts.groups,
+            router: handles.routers.groups,
             lease: Arc::clone(&lease),
-            image: Arc::clone(&parts.image),
-            random: parts.random,
+            image: Arc::clone(&handles.image),
+            random: handles.random,
         };
         let transactions = Transactions {
-            router: parts.transactions,
+            router: handles.routers.transactions,
             lease,
-            image: Arc::clone(&parts.image),
-            clock: parts.clock,
+            image: Arc::clone(&handles.image),
+            clock: handles.clock,
         };
         let listeners = ChangedListeners {
             tls: parts.tls,
-            image: Arc::clone(&parts.image),
+            image: Arc::clone(&handles.image),
         };
         let gateway = Gateway {
-            image: parts.image,
-            config: parts.facts,
-            authorization: parts.authorization,
+            image: handles.image,
+            config: handles.facts,
+            authorization: handles.authorization,
             quotas: parts.quotas,
             client_metrics: parts.client_metrics,
-            controller: Rc::new(Controller(parts.controller)),
+            controller: Rc::new(Controller(handles.controller)),
             quorum: Rc::new(QuorumState {
                 status: parts.quorum,
                 members: parts.members,
             }),
             changes: Some(parts.metadata),
-            end_offsets: Some(Rc::new(EndOffsetsOfNode::new(&parts.reporter))),
-            reports: Some(Arc::new(parts.reporter)),
+            end_offsets: Some(Rc::new(EndOffsetsOfNode::new(&handles.reporter))),
+            reports: Some(Arc::new(handles.reporter)),
             log_dirs: Rc::new(Directories {
-                dirs: parts.log_dirs,
+                dirs: handles.log_dirs,
                 mover: parts.mover,
             }),
             groups: Rc::new(groups),
             transactions: Rc::new(transactions),
-            share_state: parts.share_state,
-            schema_log: parts.schema_log,
-            registry: parts.registry,
+            share_state: handles.routers.share_state,
+            schema_log: handles.routers.schema_log,
+            registry: handles.registry,
             shares: parts.shares,
             loggers: Rc::new(Levels(parts.log_levels)),
             listeners: Rc::new(listeners),
             warnings: Arc::clone(&parts.context.warnings),
-            request_times: request_times(&parts.metrics),
-            records: parts.metrics.records,
-            outcomes: parts.metrics.outcomes,
+            request_times: request_times(&handles.metrics),
+            records: handles.metrics.records,
+            outcomes: handles.metrics.outcomes,
             data: Rc::new(data),
             departed_brokers: Default::default(),
         };
@@ -276,7 +242,7 @@ impl ConnectionAcceptor {
             siblings,
             gateway: Rc::new(gateway),
             authenticators,
-            audit: parts.audit,
+            audit: handles.audit,
             context: parts.context,
             on_panic: parts.on_panic,
             faults: parts.faults,
@@ -286,7 +252,7 @@ impl ConnectionAcceptor {
 
 impl GatewaySource for AcceptorParts {
     fn image(&self) -> Arc<Image> {
-        self.image.load_full()
+        self.handles.image.load_full()
     }
 
     fn gateway(&self) -> Rc<Gateway> {
@@ -296,20 +262,21 @@ impl GatewaySource for AcceptorParts {
 
 /// Creates the state of one arbiter's data handlers.
 fn data_path(parts: &AcceptorParts, thread: usize) -> DataPath {
-    let random = Arc::clone(&parts.random);
+    let handles = &parts.handles;
+    let random = Arc::clone(&handles.random);
     let random_u32 = move || {
         let bytes = random();
         u32::from_le_bytes([bytes[0], bytes[1], bytes[2], bytes[3]])
     };
     let mut data = DataPath::new(
-        parts.router.clone(),
-        parts.clock,
+        handles.routers.partitions.clone(),
+        handles.clock,
         parts.limits,
-        Arc::clone(&parts.settings),
+        Arc::clone(&handles.settings),
         FetchSessions::new(
             parts.sessions_max,
             parts.session_partitions_max,
-            parts.metrics.fetch_sessions.clone(),
+            handles.metrics.fetch_sessions.clone(),
         ),
         Box::new(random_u32),
     );
@@ -318,43 +285,11 @@ fn data_path(parts: &AcceptorParts, thread: usize) -> DataPath {
     data.growth = parts.growth.clone();
     data.cold_reads = parts.cold_reads.clone();
     data.producers = Arc::clone(&parts.producer_memory);
-    data.majority_time = parts.majority_time.clone();
+    data.majority_time = handles.hold.majority_time().clone();
     data.thread = thread;
     data.loads = parts.loads.clone();
     data.compute = parts.compute.clone();
     data
-}
-
-/// Creates an authenticator for each SASL listener.
-pub(super) fn authenticators(parts: &AcceptorParts) -> BTreeMap<String, Rc<Authenticator>> {
-    let facts = &parts.facts;
-    let clock = parts.clock;
-    let tokens = facts.tokens.as_ref().map(|rules| rules.secret.clone());
-    // Derived from cluster-wide values, so that it is the same on every broker.
-    let secret = tokens.as_ref().map_or_else(
-        || facts.cluster_id.clone().into_bytes(),
-        |secret| secret.hmac(&facts.cluster_id),
-    );
-    parts
-        .sasl
-        .iter()
-        .map(|(listener, rules)| {
-            let users = ClusterUsers {
-                image: Arc::clone(&parts.image),
-                tokens: tokens.clone(),
-                secret: secret.clone(),
-                bearers: parts.token_keys.get(listener).cloned(),
-                clock,
-            };
-            let authenticator = Authenticator {
-                rules: Arc::clone(rules),
-                users: Box::new(users),
-                clock,
-                random: Arc::clone(&parts.random),
-            };
-            (listener.clone(), Rc::new(authenticator))
-        })
-        .collect_tree()
 }
 
 impl Actor for ConnectionAcceptor {

@@ -13,7 +13,8 @@ use tokio::task::JoinHandle;
 use super::connection_acceptor::AcceptorParts;
 use super::guards::Guards;
 use super::tls::Tls;
-use super::{Environment, StartError, World, connection_acceptor, jwks, listeners};
+use super::{Environment, StartError, World, connection_acceptor, listeners};
+use crate::tasks::jwks;
 use milena_actors::log_dir::setup::{ConfiguredDirectories, find_cluster};
 use milena_actors::runtime::compute_threads::ComputeThreads;
 use milena_actors::runtime::connection::ConnectionActor;
@@ -206,7 +207,13 @@ fn listen(
     let quota = connection_acceptor::quota(config, &metrics);
     let on_panic: OnPanic = Arc::new(move |_| metrics.actor_panicked("connection"));
     let listeners = &config.listeners.controller;
-    let token_keys = jwks::begin(config, listeners, environment, &world.outside, &shutdown);
+    let token_keys = jwks::begin(
+        config,
+        listeners,
+        (&environment.disk, &environment.metrics.problems),
+        &world.outside,
+        &shutdown,
+    );
     let gateway = watch::Sender::new(None);
     let accept = |(named, listener): (&ListenerConfig, Listener)| {
         let tls = tls.acceptor(&named.name);

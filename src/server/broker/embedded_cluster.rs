@@ -276,7 +276,12 @@ impl EmbeddedCluster {
     #[doc(hidden)]
     pub fn registry_url(&self, id: i32) -> Option<String> {
         let registry = self.members[self.index_of(id)?].config.registry()?;
-        Some(registry.https.url(self.broker(id)?.registry_address()?))
+        Some(
+            registry
+                .endpoint
+                .https
+                .url(self.broker(id)?.registry_address()?),
+        )
     }
 
     /// Returns the running brokers.

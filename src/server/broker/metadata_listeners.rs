@@ -13,36 +13,28 @@ use tokio::sync::mpsc;
 use super::connection_limits::ConnectionLimitUpdater;
 use super::data_threads::DataThreads;
 use super::disks::Disks;
-use super::mirrors::Mirrors;
 use super::quorum::Quorum;
 use super::share_partitions::ShareHosts;
 use super::state_limits::StateLimits;
 use super::world::World;
-use super::{
-    Environment, cleaner, fetchers, groups, registry, share_state, startup, tiering, transactions,
-};
+use super::{Environment, cleaner, fetchers, groups, share_state, startup, tiering, transactions};
+use crate::handles::Routers;
+use crate::sites::registry;
+use crate::tasks::mirrors::Mirrors;
 use milena_actors::cleaner::CleanerActor;
 use milena_actors::control_plane::MetadataChanged;
 use milena_actors::fetcher::ReplicaFetchers;
 use milena_actors::groups::memory::GroupMemory;
-use milena_actors::groups::router::GroupRouter;
-use milena_actors::partition::host::PartitionRouter;
 use milena_actors::partition::isr_changes::{AlterIsr, send_isr_changes};
 use milena_actors::partition::opener::PartitionOpener;
-use milena_actors::schema_log::SchemaLog;
 use milena_actors::transactions::router::TransactionRouter;
-use milena_api::gateway::ShareStateAccess;
 use milena_config::ServerConfig;
 use milena_net::ConnectionQuota;
 
 /// The started components, and the order in which they are notified.
 pub(super) struct MetadataListeners {
     pub(super) opening: PartitionOpener,
-    pub(super) router: PartitionRouter,
-    pub(super) groups: GroupRouter,
-    pub(super) transactions: TransactionRouter,
-    pub(super) share_state: ShareStateAccess,
-    pub(super) schema_log: SchemaLog,
+    pub(super) routers: Routers,
     pub(super) shares: ShareHosts,
     pub(super) cleaner: Addr<CleanerActor>,
     pub(super) fetchers: Addr<ReplicaFetchers>,
@@ -66,9 +58,10 @@ pub(super) struct ControllerTasks {
 }
 
 impl ControllerTasks {
-    /// Starts the tasks, and those of tiered storage.
-    pub(super) fn start(self, quorum: &Quorum, opening: &PartitionOpener) {
-        tiering::connect(quorum, opening);
+    /// Starts the tasks, and those of tiered storage. Drops `opening`, which would prevent the log
+    /// directories from being released.
+    pub(super) fn start(self, quorum: &Quorum, opening: PartitionOpener) {
+        tiering::connect(quorum, &opening);
         milena_net::spawn(send_isr_changes(
             opening.broker,
             Arc::clone(&opening.latest_image),
@@ -139,10 +132,6 @@ impl MetadataListeners {
         let hold = disks.hold.listen(tables);
         MetadataListeners {
             opening,
-            groups: groups.router,
-            transactions,
-            share_state,
-            schema_log,
             cleaner,
             fetchers,
             mirrors,
@@ -151,7 +140,13 @@ impl MetadataListeners {
             cleaner_memory,
             stages: vec![vec![limits, hold], hosts.collect(), others],
             shares,
-            router,
+            routers: Routers {
+                partitions: router,
+                groups: groups.router,
+                transactions,
+                share_state,
+                schema_log,
+            },
             controller_tasks: ControllerTasks {
                 isr_wanted,
                 share_state_topic,

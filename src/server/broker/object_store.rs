@@ -9,13 +9,12 @@ use std::sync::{Arc, Mutex, OnceLock, Weak};
 
 use super::data_threads::DataThreads;
 use super::{Environment, World};
+use crate::threads::blocking;
 use milena_actors::runtime::disk_threads::DiskThreads;
 use milena_actors::runtime::placement::Placement;
 use milena_actors::tiering::{Surveys, Tiering};
 use milena_config::ServerConfig;
-use milena_tier::{
-    Blocking, CloudStore, DirectoryStore, ObjectStore, Spawn, StoreConfig, Tier, TierError,
-};
+use milena_tier::{CloudStore, DirectoryStore, ObjectStore, Spawn, StoreConfig, Tier, TierError};
 
 /// The remote tier and its threads. Without tiered storage it has neither.
 #[derive(Default)]
@@ -30,7 +29,7 @@ pub struct TierRuntime {
 
 impl TierRuntime {
     /// Opens the configured store for a broker, and creates it if it is a directory. Changes are
-    /// refused until the [`TierGuard`] allows them.
+    /// refused until the `TierGuard` allows them.
     pub(super) fn start(
         config: &ServerConfig,
         environment: &Environment,
@@ -111,16 +110,6 @@ impl TierRuntime {
             threads.end().await;
         }
     }
-}
-
-pub(super) fn blocking(threads: DiskThreads) -> Blocking {
-    Blocking::new(move |job| {
-        let threads = threads.clone();
-        Box::pin(async move {
-            // A job that did not run is reported through its own channel.
-            let _ = threads.run(job).await;
-        })
-    })
 }
 
 /// Spreads requests over the threads, which yield the CPU to those that serve clients.

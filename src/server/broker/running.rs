@@ -5,13 +5,12 @@
 //! Dropping the handle stops the broker. Invariant: when a stop completes, all threads, sockets,
 //! files and locks are released.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use actix::Addr;
-use arc_swap::ArcSwap;
 use prometheus_client::metrics::gauge::Gauge;
 use tokio::sync::{mpsc, watch};
 
@@ -20,40 +19,36 @@ use super::data_threads::DataThreads;
 use super::directories::DirectoryServices;
 use super::disks::Disks;
 use super::guards::Guards;
-use super::http_server::Sites;
 use super::listeners::Listeners;
-use super::mirrors::Mirrors;
 use super::quorum::Quorum;
 use super::registrations::wait_for_brokers;
 use super::tls::Tls;
 use super::{Environment, Fatal, StopError, World};
 use crate::embedding::{AddListenerError, Command};
+use crate::handles::{Handles, LoginRules};
 use crate::monitoring::{BrokerView, Monitoring, Peers, Stage};
+use crate::sites::Sites;
+use crate::tasks::mirrors::Mirrors;
+use crate::threads::LocalThread;
 use milena_actors::cleaner::{CleanerActor, StopCleaning};
 use milena_actors::control_plane::{ControllerRequest, ControllerUnavailable};
 use milena_actors::fetcher::{ReplicaFetchers, StopFetching};
 use milena_actors::groups::memory::GroupMemory;
-use milena_actors::groups::router::GroupRouter;
 use milena_actors::log::device::Device;
 use milena_actors::log_dir::reporter::Registered;
 use milena_actors::mover::{Resume, StopMoves, UnfinishedCopy};
 use milena_actors::partition::handover::wait_for_followers;
-use milena_actors::partition::host::{CloseAll, PartitionRouter};
-use milena_actors::partition::settings::SettingsSource;
-use milena_actors::runtime::clock::Clock;
+use milena_actors::partition::host::CloseAll;
 use milena_actors::runtime::probe::{self, Point};
-use milena_actors::schema_log::SchemaLog;
-use milena_actors::transactions::router::TransactionRouter;
 use milena_api::alter_replica_log_dirs::replica_here;
 use milena_api::client_metrics::ClientMetrics;
 use milena_api::cold_read_limits::ColdReadLimits;
-use milena_api::gateway::{ShareDelivery, ShareStateAccess, StaticConfig};
+use milena_api::gateway::ShareDelivery;
 use milena_api::growth_memory::GrowthMemory;
 use milena_api::throttling::ClientQuotas;
 use milena_config::ServerConfig;
-use milena_metadata::Image;
 use milena_metadata::controller::BrokerRegistration;
-use milena_net::{ConnectionQuota, Shutdown};
+use milena_net::ConnectionQuota;
 use milena_quorum::metadata::{FileReloaded, MetadataActor};
 use milena_wire::CollectTree as _;
 use milena_wire::model::{BrokerId, TopicId};
@@ -65,16 +60,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// All components of a running broker.
 pub(super) struct Running {
-    pub(super) image: Arc<ArcSwap<Image>>,
+    pub(super) handles: Handles,
     pub(super) guards: Guards,
     pub(super) client_metrics: Arc<ClientMetrics>,
-    pub(super) shutdown: Shutdown,
     pub(super) quota: ConnectionQuota,
-    pub(super) router: PartitionRouter,
-    pub(super) groups: GroupRouter,
-    pub(super) transactions: TransactionRouter,
-    pub(super) share_state: ShareStateAccess,
-    pub(super) schema_log: SchemaLog,
     pub(super) shares: ShareDelivery,
     pub(super) cleaner: Addr<CleanerActor>,
     /// The memory of the cleaner's offset maps.
@@ -91,8 +80,8 @@ pub(super) struct Running {
     pub(super) tls: Arc<Tls>,
     pub(super) monitoring: Monitoring,
     pub(super) sites: Sites,
-    /// False on a controller-only node, which stores no partitions and serves no clients.
-    pub(super) is_broker: bool,
+    /// The thread that writes Iceberg tables.
+    pub(super) tables: Option<LocalThread>,
     pub(super) registration: BrokerRegistration,
     pub(super) broker_epoch: i64,
     pub(super) shutdown_timeout: Duration,
@@ -103,10 +92,10 @@ pub(super) struct Running {
 impl Drop for Running {
     /// Stops the background actors after a failed start too.
     fn drop(&mut self) {
-        self.shutdown.begin();
+        self.handles.shutdown.begin();
         self.fetchers.do_send(StopFetching);
         self.quorum.begin_stop();
-        if let Some(reader) = self.router.tier_reader() {
+        if let Some(reader) = self.handles.routers.partitions.tier_reader() {
             reader.stop();
         }
     }
@@ -167,7 +156,8 @@ async fn serve_commands(
                 brokers,
                 reply_tx,
             }) => {
-                let (image, metadata) = (Arc::clone(&running.image), running.metadata.clone());
+                let (image, metadata) =
+                    (Arc::clone(&running.handles.image), running.metadata.clone());
                 milena_net::spawn(async move {
                     wait_for_brokers(&image, &metadata, version, &brokers).await;
                     let _ = reply_tx.send(());
@@ -187,7 +177,7 @@ impl Running {
         let Some(listeners) = &mut self.listeners else {
             return Err(AddListenerError::Stopped);
         };
-        if !self.is_broker {
+        if !self.handles.is_broker {
             let reason = "process.roles=controller serves no clients".to_owned();
             return Err(AddListenerError::Registration(reason));
         }
@@ -218,7 +208,7 @@ impl Running {
         broker: BrokerId,
         deleted: BTreeSet<TopicId>,
     ) {
-        let image = self.image.load();
+        let image = self.handles.image.load();
         self.disks.log_dirs.note_started();
         if self.quorum.heartbeats.is_some() {
             self.disks.note_boot(self.broker_epoch);
@@ -253,14 +243,14 @@ impl Running {
         let view = BrokerView {
             broker: config.node.id,
             cluster_id: self.disks.cluster_id.clone(),
-            is_broker: self.is_broker,
+            is_broker: self.handles.is_broker,
             incarnation: self.registration.incarnation,
-            image: Arc::clone(&self.image),
+            image: Arc::clone(&self.handles.image),
             log_dirs: Arc::clone(&self.disks.log_dirs),
-            tier_reader: self.router.tier_reader().cloned(),
+            tier_reader: self.handles.routers.partitions.tier_reader().cloned(),
             tables: config.tables(),
             client_metrics: Arc::clone(&self.client_metrics),
-            lease: Arc::clone(self.router.lease()),
+            lease: Arc::clone(self.handles.routers.partitions.lease()),
             stalled: self.disks.watchdog.stalled.clone(),
             quorum: self.quorum.own_status(),
             quorum_node: self.quorum.node(),
@@ -282,7 +272,7 @@ impl Running {
             },
             data_threads: self.threads.runtime_metrics(),
         };
-        let groups = self.groups.clone();
+        let groups = self.handles.routers.groups.clone();
         self.monitoring.watch(config, view, groups, world.clock);
     }
 
@@ -291,49 +281,30 @@ impl Running {
         &self,
         config: &ServerConfig,
         environment: &Environment,
-        clock: Clock,
-        settings: SettingsSource,
+        world: &World,
+        logins: LoginRules,
     ) -> AcceptorParts {
         let metrics = environment.metrics.clone();
         AcceptorParts {
-            image: Arc::clone(&self.image),
-            facts: Arc::new(StaticConfig::new(
-                self.disks.cluster_id.clone(),
-                config.node.id,
-                config.tables(),
-            )),
-            authorization: self.guards.authorization.clone(),
-            audit: self.guards.audit.log.clone(),
+            handles: self.handles.clone(),
+            logins,
             quotas: Arc::new(
                 ClientQuotas::new(&config.tables()).with_metrics(metrics.quotas.clone()),
             ),
             client_metrics: Arc::clone(&self.client_metrics),
-            controller: self.quorum.controller.clone(),
             quorum: self.quorum.status.clone(),
             members: self.quorum.members.clone(),
             metadata: self.metadata.clone().recipient(),
-            reporter: self.monitoring.reporter.clone(),
-            log_dirs: Arc::clone(&self.disks.log_dirs),
             mover: self.directory_services.mover.clone(),
             log_levels: environment.log_levels.clone(),
             tls: Arc::clone(&self.tls),
-            router: self.router.clone(),
-            groups: self.groups.clone(),
-            transactions: self.transactions.clone(),
-            share_state: self.share_state.clone(),
-            schema_log: self.schema_log.clone(),
-            registry: self.sites.registry_link.clone(),
             shares: self.shares.clone(),
-            clock,
-            majority_time: self.disks.hold.majority_time().clone(),
             limits: connection_acceptor::data_limits(config),
-            settings,
             sessions_max: config.limits.fetch_sessions_max,
             session_partitions_max: config.memory().session_partitions() / self.threads.count(),
-            random: Arc::clone(&environment.random),
             descriptions: Default::default(),
             growth: GrowthMemory::new(config.memory().buffer_bytes()),
-            loads: self.threads.loads(clock.now()),
+            loads: self.threads.loads(world.clock.now()),
             compute: self.threads.compute.clone(),
             producer_memory: Arc::clone(&self.disks.producer_memory),
             cold_reads: ColdReadLimits::new(
@@ -342,31 +313,37 @@ impl Running {
             ),
             context: connection_acceptor::context(
                 config,
-                self.shutdown.clone(),
+                self.handles.shutdown.clone(),
                 metrics.connections.clone(),
             ),
-            metrics: metrics.clone(),
             on_panic: Arc::new(move |_| metrics.actor_panicked("connection")),
-            sasl: config.sasl.listeners.clone(),
-            token_keys: BTreeMap::new(),
-            faults: None,
+            faults: world.faults.clone(),
         }
+    }
+
+    /// Waits for the threads of the sites and tasks. The shutdown must have begun.
+    async fn join_services(&mut self) {
+        self.sites.join().await;
+        if let Some(thread) = self.tables.take() {
+            thread.join().await;
+        }
+        self.mirrors.join().await;
     }
 
     async fn stop(self, ending: Ending) -> Result<(), StopError> {
         self.monitoring.health.enter(Stage::Stopping);
         if ending == Ending::Failure {
             // Its metadata may be stale, so it serves no requests during the handover.
-            self.shutdown.begin();
+            self.handles.shutdown.begin();
         }
         if let Some(heartbeats) = &self.quorum.heartbeats {
             if ending == Ending::Stop {
-                wait_for_followers(&self.router, self.shutdown_timeout).await;
+                wait_for_followers(&self.handles.routers.partitions, self.shutdown_timeout).await;
             }
             heartbeats.leave().await;
         }
         probe::reach(Point::BrokerStopping);
-        self.shutdown.begin();
+        self.handles.shutdown.begin();
         self.wait_for_connections().await;
         // If the mover is gone, it has panicked and has no moves to stop.
         let stopped = self.directory_services.mover.send(StopMoves);
@@ -379,7 +356,7 @@ impl Running {
         self.stop_cleaning().await;
         self.fetchers.do_send(StopFetching);
         let mut closed = Ok(());
-        for host in self.router.hosts() {
+        for host in self.handles.routers.partitions.hosts() {
             // If a host is gone, it has panicked, and its logs will be recovered.
             closed = closed.and(host.send(CloseAll).await.unwrap_or(Ok(())));
         }
@@ -409,7 +386,7 @@ impl Running {
 
     /// Cleans up after a failed start, without writing clean-shutdown files.
     pub(super) async fn abandon(self) {
-        self.shutdown.begin();
+        self.handles.shutdown.begin();
         self.stop_cleaning().await;
         self.quorum.stop().await;
         self.release().await;
@@ -417,8 +394,7 @@ impl Running {
 
     /// Releases all remaining resources. The logs and the quorum must be closed.
     async fn release(mut self) {
-        self.sites.join().await;
-        self.mirrors.join().await;
+        self.join_services().await;
         self.monitoring.close().await;
         if let Some(mut listeners) = self.listeners.take() {
             listeners.closed().await;
@@ -450,9 +426,8 @@ impl Running {
         self.threads.end().await;
         self.disks.end_threads().await;
         self.quorum.end_thread().await;
-        self.shutdown.begin();
-        self.sites.join().await;
-        self.mirrors.join().await;
+        self.handles.shutdown.begin();
+        self.join_services().await;
     }
 
     async fn wait_for_connections(&self) {

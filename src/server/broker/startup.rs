@@ -13,8 +13,9 @@ use tokio::sync::watch;
 use super::disks::Disks;
 use super::registrations::wait_for_registration;
 use super::running::Running;
-use super::{Environment, Fatal, deletion_hold, listeners, tiering};
+use super::{Environment, Fatal, listeners, tiering};
 use crate::monitoring::{Health, Stage};
+use crate::tasks::deletion_hold;
 use milena_actors::partition::host::{HostIndex, PartitionHost, PartitionRouter};
 use milena_actors::partition::isr_changes::IsrChanges;
 use milena_actors::partition::leader_lease::LeaderLease;
@@ -130,7 +131,6 @@ pub(super) async fn enter(
     running: &Running,
     metadata: &Addr<MetadataActor>,
     mut fatal: watch::Receiver<Option<Fatal>>,
-    clock: Clock,
 ) -> Result<i64, String> {
     let registration = running.registration.clone();
     let health = &running.monitoring.health;
@@ -141,11 +141,11 @@ pub(super) async fn enter(
         if !running.disks.hold.is_requested() {
             return Ok(());
         }
-        let stored = deletion_hold::store(running, clock);
+        let stored = deletion_hold::store(&running.handles);
         run_step(health, "a controller stores the hold on deletion", stored).await
     };
     let entered = async {
-        if !running.is_broker {
+        if !running.handles.is_broker {
             running.quorum.wait_for_leader().await?;
             metadata.do_send(BrokerStarted);
             hold_stored.await?;
@@ -156,17 +156,19 @@ pub(super) async fn enter(
         let epoch = run_step(health, "a controller registers it", registered).await?;
         probe::reach(Point::BrokerRegistered);
         let is_expected = |known: &BrokerImage| known.broker_epoch == epoch;
-        let opened = wait_for_registration(&running.image, metadata, broker, is_expected);
+        let opened = wait_for_registration(&running.handles.image, metadata, broker, is_expected);
         run_step(health, "its partitions are open", opened).await?;
         metadata.do_send(BrokerStarted);
         hold_stored.await?;
         if let Some(heartbeats) = &running.quorum.heartbeats {
             running.quorum.wait_for_vote().await;
             running.monitoring.learn_majority_time().await;
-            let lease = Arc::clone(running.router.lease());
-            heartbeats.begin(Arc::clone(&running.image), broker, epoch, lease);
+            let lease = Arc::clone(running.handles.routers.partitions.lease());
+            heartbeats.begin(Arc::clone(&running.handles.image), broker, epoch, lease);
             let unfenced =
-                wait_for_registration(&running.image, metadata, broker, |known| !known.fenced);
+                wait_for_registration(&running.handles.image, metadata, broker, |known| {
+                    !known.fenced
+                });
             run_step(health, "the controller unfences it", unfenced).await?;
         }
         Ok(epoch)

@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 
-use super::certificate_watch::CertificateWatch;
 use super::errors::StartError;
 use super::world::World;
+use crate::monitoring::CertificateWatch;
 use milena_actors::runtime::clock::Clock;
 use milena_api::gateway::ListenerSettings;
 use milena_config::{SecurityProtocol, ServerConfig};

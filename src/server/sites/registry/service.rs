@@ -2,7 +2,6 @@
 //!
 //! Requests arrive over HTTP, or as `calls` from the broker's Kafka connections.
 
-mod access;
 mod calls;
 mod exchange;
 mod leader;
@@ -18,19 +17,21 @@ use bytes::Bytes;
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
-use self::access::Access;
 use self::exchange::{Exchange, Outcome};
 use self::leader::Leader;
 use self::replica::Replica;
-use crate::broker::connection_acceptor::AcceptorParts;
-use crate::broker::http_server::HttpServer;
+use crate::handles::{Handles, LoginRules};
+use crate::sites::access::{Access, Rejection};
+use crate::sites::server::HttpServer;
+use milena_api::authorization::DenialLogging;
 use milena_api::registry_link::RegistryLink;
 use milena_config::ServerConfig;
 use milena_config::registry::RegistryConfig;
+use milena_net::LocalBoxFuture;
 use milena_net::http::header::{HeaderValue, WWW_AUTHENTICATE};
 use milena_net::http::{self, Body, SMALL_BODY_BYTES, ServerOptions, Site, StatusCode};
-use milena_net::{LocalBoxFuture, Shutdown};
-use milena_registry::{ApiError, Code, Environment, Request};
+use milena_registry::{Action, ApiError, Code, Environment, Request};
+use milena_security::acl::{AclOperation, CLUSTER_NAME, ResourceType};
 use milena_security::identity::Identity;
 
 const CONTENT_TYPE: &str = "application/vnd.schemaregistry.v1+json";
@@ -39,14 +40,14 @@ const TIMEOUT: Duration = Duration::from_secs(12);
 const BODY_BYTES_MAX: usize = 2 << 20;
 const HEAD_BYTES_MAX: usize = 16 << 10;
 
-pub(in crate::broker) fn start(
+pub(in crate::sites) fn start(
     server: &mut HttpServer,
     config: &ServerConfig,
-    parts: &AcceptorParts,
-    shutdown: Shutdown,
+    handles: &Handles,
+    logins: &LoginRules,
 ) {
-    let bytes_max = limit::source(config, parts);
-    let Some((config, link)) = config.registry().zip(parts.registry.clone()) else {
+    let bytes_max = limit::source(config, handles);
+    let Some((config, link)) = config.registry().zip(handles.registry.clone()) else {
         return;
     };
     let options = ServerOptions {
@@ -58,20 +59,22 @@ pub(in crate::broker) fn start(
         keep_alive: true,
         ..ServerOptions::default()
     };
-    let parts = parts.clone();
+    let handles = handles.clone();
+    let logins = logins.clone();
+    let shutdown = handles.shutdown.clone();
     let calls = link.connect();
     server.start(options, shutdown.clone(), move || {
         let service = Rc::new(Service {
-            access: Access::new(&parts, &config),
-            leader: Leader::new(&parts),
+            access: Access::new(super::NAMES, &config.endpoint, &handles, &logins),
+            leader: Leader::new(&handles),
             replica: Replica::new(bytes_max),
             writing: Mutex::default(),
             response_memory: Arc::new(Semaphore::new(config.buffer_bytes)),
-            cluster_id: parts.facts.cluster_id.clone(),
+            cluster_id: handles.facts.cluster_id.clone(),
             config,
             link,
         });
-        let problems = parts.metrics.problems.clone();
+        let problems = handles.metrics.problems.clone();
         let site = Rc::clone(&service);
         milena_net::spawn(async move {
             tokio::select! {
@@ -85,7 +88,7 @@ pub(in crate::broker) fn start(
         move |address| -> Rc<dyn Site> {
             log::info!(
                 "the schema registry is served at {}",
-                site.config.https.url(address)
+                site.config.endpoint.https.url(address)
             );
             site
         }
@@ -110,7 +113,35 @@ fn unavailable(reason: &str) -> ApiError {
     ))
 }
 
+fn rejected(rejection: Rejection) -> ApiError {
+    let code = match rejection.status {
+        StatusCode::UNAUTHORIZED => Code::Unauthenticated,
+        StatusCode::TOO_MANY_REQUESTS => Code::TooManyRequests,
+        _ => Code::Denied,
+    };
+    code.because(rejection.message)
+}
+
 impl Service {
+    /// ACLs have no resource type for subjects, so `orders-key` and `orders-value` count as the topic
+    /// `orders`.
+    fn permits(&self, caller: &Identity, action: Action, subject: Option<&str>) -> bool {
+        let (operation, logging) = match action {
+            Action::Describe => (AclOperation::Describe, DenialLogging::Silent),
+            Action::Write => (AclOperation::Write, DenialLogging::Logged),
+            Action::Delete => (AclOperation::Delete, DenialLogging::Logged),
+            Action::AlterConfigs => (AclOperation::AlterConfigs, DenialLogging::Logged),
+        };
+        let resource = subject.map_or((ResourceType::Cluster, CLUSTER_NAME), |subject| {
+            let topic = subject
+                .strip_suffix("-value")
+                .or(subject.strip_suffix("-key"));
+            (ResourceType::Topic, topic.unwrap_or(subject))
+        });
+        self.access
+            .permits(caller, operation, resource, "SchemaRegistry", logging)
+    }
+
     /// Serves a request whose line is a method and a target. All `callers` need the rights for it.
     async fn handle(
         &self,
@@ -125,7 +156,7 @@ impl Service {
                 permits: &|action, subject| {
                     callers
                         .iter()
-                        .all(|it| self.access.permits(it, action, subject))
+                        .all(|caller| self.permits(caller, action, subject))
                 },
                 id_min: &|| self.leader.id_min(),
                 id_skip: &|| self.leader.id_skip(),
@@ -180,16 +211,15 @@ fn error_response(error: &ApiError) -> http::Response {
 impl Site for Service {
     fn respond(&self, request: http::Request, peer: IpAddr) -> LocalBoxFuture<'_, http::Response> {
         Box::pin(async move {
-            let peer = peer.to_canonical();
-            let target = request.uri().path_and_query().map_or("/", |it| it.as_str());
+            let (head, body) = request.into_parts();
+            let target = head
+                .uri
+                .path_and_query()
+                .map_or("/", |target| target.as_str());
             let result = async {
-                let caller = self.access.authenticate(&request, peer)?;
-                self.handle(
-                    (request.method().as_str(), target),
-                    request.body(),
-                    &[caller],
-                )
-                .await
+                let caller = self.access.authenticate(&head, peer).map_err(rejected)?;
+                self.handle((head.method.as_str(), target), &body, &[caller])
+                    .await
             };
             match result.await {
                 Ok(body) => http::response(StatusCode::OK, CONTENT_TYPE, Body::Full(body)),

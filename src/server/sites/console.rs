@@ -10,38 +10,36 @@ use std::time::Duration;
 
 use self::host::BrokerHost;
 use self::openid::OpenIdProvider;
-use super::StartError;
-use super::connection_acceptor::AcceptorParts;
-use super::http_server::{HttpServer, Names};
-use super::world::World;
+use super::server::{HttpServer, Names, Ports, SiteError};
 use crate::embedding::InProcess;
+use crate::handles::{Handles, LoginRules};
 use milena_config::ServerConfig;
 use milena_config::console::{Https, TLS_NAME};
 use milena_console::{Console, REQUEST_BYTES_MAX, Settings};
+use milena_net::LocalBoxFuture;
 use milena_net::http::{Body, Request, Response, ServerOptions, Site};
-use milena_net::{LocalBoxFuture, Network};
 
 const NAMES: Names = Names {
     short: TLS_NAME,
     purpose: "the web console",
     listener_key: "milena.console.listener",
+    https_key: "milena.console.https",
 };
 
 /// A simulated broker has no console.
-pub(super) fn load(config: &ServerConfig, world: &World) -> Result<HttpServer, StartError> {
-    match config.console().filter(|_| !world.one_thread) {
-        Some(console) => HttpServer::load(NAMES, console.address, console.https, config, world),
+pub(super) fn load(config: &ServerConfig, ports: &Ports<'_>) -> Result<HttpServer, SiteError> {
+    match config.console().filter(|_| !ports.is_simulated) {
+        Some(console) => HttpServer::load(NAMES, console.address, console.https, config, ports),
         None => Ok(HttpServer::default()),
     }
 }
 
-/// `outside` is the network to the identity provider.
 pub(super) fn start(
     server: &mut HttpServer,
     config: &ServerConfig,
-    parts: AcceptorParts,
-    in_process: Arc<InProcess>,
-    outside: Arc<dyn Network>,
+    handles: &Handles,
+    logins: &LoginRules,
+    in_process: &Arc<InProcess>,
 ) {
     let Some(config) = config.console() else {
         return;
@@ -54,7 +52,10 @@ pub(super) fn start(
         keep_alive: true,
         ..ServerOptions::default()
     };
-    let shutdown = in_process.shutdown.clone();
+    let shutdown = handles.shutdown.clone();
+    let handles = handles.clone();
+    let logins = logins.clone();
+    let in_process = Arc::clone(in_process);
     let site = move |address| -> Rc<dyn Site> {
         milena_platform::process::lower_thread_priority();
         log::info!("the web console is served at {}", config.url(address));
@@ -64,12 +65,12 @@ pub(super) fn start(
             .unzip();
         let settings = Settings {
             node_id: in_process.broker.0,
-            cluster_id: parts.facts.cluster_id.clone(),
-            has_registry: parts.registry.is_some(),
+            cluster_id: handles.facts.cluster_id.clone(),
+            has_registry: handles.registry.is_some(),
             public_origin,
             base_path: base_path.unwrap_or_default(),
             trusted_proxies: config.trusted_proxies,
-            audit: parts.audit.clone(),
+            audit: handles.audit.clone(),
             is_read_only: config.is_read_only,
             requires_login: config.requires_login,
             is_https: config.https != Https::Off,
@@ -77,9 +78,9 @@ pub(super) fn start(
         };
         let provider = config
             .single_sign_on
-            .and_then(|it| OpenIdProvider::new(it, &parts, outside));
+            .and_then(|config| OpenIdProvider::new(config, &handles, &logins));
         let console = Console::new(
-            Rc::new(BrokerHost::new(parts, in_process, provider)),
+            Rc::new(BrokerHost::new(handles, &logins, in_process, provider)),
             settings,
         );
         milena_net::spawn(console.clone().run());

@@ -10,9 +10,7 @@ use std::sync::Arc;
 
 use actix::Recipient;
 
-use super::StartError;
-use super::http_server::{HttpServer, Names};
-use super::world::World;
+use super::server::{HttpServer, Names, Ports, SiteError};
 use milena_actors::control_plane::MetadataChanged;
 use milena_actors::groups::context::CoordinatorSettings;
 use milena_actors::partition::host::{HostIndex, PartitionRouter};
@@ -21,31 +19,28 @@ use milena_actors::runtime::placement::Placement;
 use milena_actors::schema_log::SchemaLog;
 use milena_api::registry_link::RegistryLink;
 use milena_config::ServerConfig;
-use milena_config::registry::{ENABLE, LISTENER, TLS_NAME};
-use milena_net::NetError;
+use milena_config::registry::{ENABLE, HTTPS, LISTENER, TLS_NAME};
 
 const NAMES: Names = Names {
     short: TLS_NAME,
     purpose: "the schema registry",
     listener_key: LISTENER,
+    https_key: HTTPS,
 };
 
-pub(super) fn load(config: &ServerConfig, world: &World) -> Result<HttpServer, StartError> {
-    match config.registry() {
-        None => Ok(HttpServer::default()),
-        Some(it) if cfg!(any(test, feature = "registry")) => {
-            HttpServer::load(NAMES, it.address, it.https, config, world)
-        }
-        Some(it) => Err(StartError::Listener {
-            listener: format!("registry ({ENABLE}=true)"),
-            source: NetError::Bind {
-                address: ([0, 0, 0, 0], it.address.port).into(),
-                source: std::io::Error::other(
-                    "the program was built without Milena's Cargo feature `registry`",
-                ),
-            },
-        }),
+pub(super) fn load(config: &ServerConfig, ports: &Ports<'_>) -> Result<HttpServer, SiteError> {
+    let Some(endpoint) = config.registry().map(|registry| registry.endpoint) else {
+        return Ok(HttpServer::default());
+    };
+    if !cfg!(any(test, feature = "registry")) {
+        return Err(SiteError::not_built(
+            NAMES,
+            ENABLE,
+            "registry",
+            endpoint.address.port,
+        ));
     }
+    HttpServer::load(NAMES, endpoint.address, endpoint.https, config, ports)
 }
 
 pub(super) fn link(config: &ServerConfig, server: &HttpServer) -> Option<Arc<RegistryLink>> {
@@ -55,7 +50,7 @@ pub(super) fn link(config: &ServerConfig, server: &HttpServer) -> Option<Arc<Reg
 }
 
 /// Starts one host per arbiter, and returns their metadata listeners.
-pub(super) fn start_hosts(
+pub(crate) fn start_hosts(
     config: &ServerConfig,
     threads: &[Placement],
     clock: Clock,

@@ -11,9 +11,9 @@ use std::time::Duration;
 use actix::Recipient;
 use arc_swap::ArcSwap;
 
-use super::running::Running;
-use super::{Environment, ServerConfig};
+use crate::handles::Handles;
 use milena_actors::control_plane::ControllerRequest;
+use milena_config::ServerConfig;
 use milena_metadata::Image;
 use milena_metadata::controller::{Reply, Request, ScramChange};
 use milena_net::Shutdown;
@@ -63,23 +63,19 @@ struct BootstrapUsers {
 
 /// Stores the credentials from the file, if there is one. After a failure, retries in the
 /// background.
-pub(super) async fn store_at_startup(
-    running: &Running,
-    config: &ServerConfig,
-    environment: &Environment,
-) {
+pub(crate) async fn store_at_startup(handles: &Handles, config: &ServerConfig) {
     let users = BootstrapUsers {
-        disk: Arc::clone(&environment.disk),
+        disk: Arc::clone(&handles.disk),
         path: config.log_dirs.absolute_metadata().join(FIRST_USERS_FILE),
-        image: Arc::clone(&running.image),
-        controller: running.quorum.controller.clone(),
+        image: Arc::clone(&handles.image),
+        controller: handles.controller.clone(),
     };
     if let Err(reason) = users.store().await {
         log::warn!(
             "cannot store the SCRAM credentials of {} yet, retrying: {reason}",
             users.path.display()
         );
-        let shutdown = running.shutdown.clone();
+        let shutdown = handles.shutdown.clone();
         milena_net::spawn(users.retry(shutdown));
     }
 }

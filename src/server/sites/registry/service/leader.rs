@@ -7,7 +7,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 
-use crate::broker::connection_acceptor::AcceptorParts;
+use crate::handles::Handles;
 use crate::monitoring::{ClusterReports, Reporter};
 use milena_actors::schema_log::{
     Chunk, Position, REQUEST_BYTES_MAX, Record, Request, Response, SchemaLog, TIMEOUT,
@@ -39,16 +39,16 @@ pub(super) struct Leader {
 }
 
 impl Leader {
-    pub(super) fn new(parts: &AcceptorParts) -> Leader {
+    pub(super) fn new(handles: &Handles) -> Leader {
         Leader {
-            image: Arc::clone(&parts.image),
-            facts: Arc::clone(&parts.facts),
+            image: Arc::clone(&handles.image),
+            facts: Arc::clone(&handles.facts),
 
-            controller: Controller(parts.controller.clone()),
-            reporter: parts.reporter.clone(),
-            local: parts.schema_log.clone(),
-            readers: ClusterReports::new(parts.reporter.clone()),
-            writers: ClusterReports::new(parts.reporter.clone()),
+            controller: Controller(handles.controller.clone()),
+            reporter: handles.reporter.clone(),
+            local: handles.routers.schema_log.clone(),
+            readers: ClusterReports::new(handles.reporter.clone()),
+            writers: ClusterReports::new(handles.reporter.clone()),
         }
     }
 

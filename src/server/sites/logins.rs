@@ -1,4 +1,4 @@
-//! Checks the passwords of the console's and the registry's users by running the SASL exchanges of
+//! Checks the passwords of the sites' users by running the SASL exchanges of
 //! the client listeners in memory.
 //!
 //! Invariant: a login ends when its credential is changed, deleted or expired.

@@ -8,20 +8,20 @@ use std::sync::{Arc, Mutex, PoisonError};
 use actix::prelude::*;
 use tokio::sync::{mpsc, watch};
 
-use super::local_thread::LocalThread;
-use super::running::Running;
-use super::{Environment, World};
 use crate::embedding::{BOOTSTRAP_SERVER, InProcess, InProcessNetwork, local_identity};
+use crate::handles::Handles;
 use crate::monitoring::{ClusterReports, Query, Reporter, spawn_until};
+use crate::threads::LocalThread;
 use milena_actors::control_plane::MetadataChanged;
+use milena_actors::runtime::placement::Placement;
 use milena_api::authorization::mirror_principal;
 use milena_config::ServerConfig;
 use milena_metadata::{EffectiveConfig, Image};
 use milena_mirror::{Call, CollectReports, MirrorLink, Outside, Parts, service};
 use milena_settings::key;
 
-pub(super) struct Mirrors {
-    pub(super) link: Arc<MirrorLink>,
+pub(crate) struct Mirrors {
+    pub(crate) link: Arc<MirrorLink>,
     images: watch::Receiver<Arc<Image>>,
     /// Held until [`start`].
     calls: Option<mpsc::Receiver<Call>>,
@@ -45,7 +45,7 @@ impl Handler<MetadataChanged> for ImageForwarder {
 
 impl Mirrors {
     /// Also returns the metadata listener.
-    pub(super) fn new(config: &ServerConfig) -> (Mirrors, Recipient<MetadataChanged>) {
+    pub(crate) fn new(config: &ServerConfig) -> (Mirrors, Recipient<MetadataChanged>) {
         let memory =
             EffectiveConfig::of_file(&config.tables()).read(key!("milena.mirror.memory.bytes"));
         let (link, calls) = MirrorLink::new(memory);
@@ -60,7 +60,7 @@ impl Mirrors {
     }
 
     /// Waits for the thread, once the shutdown has begun.
-    pub(super) async fn join(&self) {
+    pub(crate) async fn join(&self) {
         let thread = self
             .thread
             .lock()
@@ -72,14 +72,14 @@ impl Mirrors {
     }
 }
 
-pub(super) fn start(
-    running: &mut Running,
+pub(crate) fn start(
+    handles: &Handles,
     config: &ServerConfig,
-    environment: &Environment,
-    world: &World,
+    mirrors: &mut Mirrors,
+    places: Vec<Placement>,
     in_process: Arc<InProcess>,
 ) {
-    let Some(calls) = running.mirrors.calls.take().filter(|_| running.is_broker) else {
+    let Some(calls) = mirrors.calls.take().filter(|_| handles.is_broker) else {
         return;
     };
     let tables = config.tables();
@@ -88,37 +88,34 @@ pub(super) fn start(
         in_process,
         identity: local_identity(mirror_principal()),
     };
-    let metrics = environment.metrics.clone();
+    let metrics = handles.metrics.clone();
     let parts = Parts {
         broker: config.node.id,
-        cluster_id: running.disks.cluster_id.clone(),
+        cluster_id: handles.facts.cluster_id.clone(),
         outside: Outside {
-            network: Arc::clone(&world.outside),
-            random: Arc::clone(&environment.random),
-            clock: world.clock,
+            network: Arc::clone(&handles.outside),
+            random: Arc::clone(&handles.random),
+            clock: handles.clock,
             response_bytes_max: file.read(key!("socket.request.max.bytes")),
             aws_credentials: file.list(key!("milena.mirror.aws.credentials")),
         },
         tables,
         inside: (Arc::new(inside), BOOTSTRAP_SERVER),
-        images: running.mirrors.images.clone(),
-        controller: running.quorum.controller.downgrade(),
-        router: running.router.clone(),
-        places: running.threads.list(),
-        hold: running.disks.hold.clone(),
+        images: mirrors.images.clone(),
+        controller: handles.controller.downgrade(),
+        router: handles.routers.partitions.clone(),
+        places,
+        hold: handles.hold.clone(),
         problems: metrics.problems.clone(),
-        audit: (
-            running.guards.audit.log.clone(),
-            mirror_principal().to_string(),
-        ),
+        audit: (handles.audit.clone(), mirror_principal().to_string()),
         on_panic: Arc::new(move |_| metrics.actor_panicked("mirror fetcher")),
-        link: Arc::clone(&running.mirrors.link),
+        link: Arc::clone(&mirrors.link),
     };
-    let reporter = running.monitoring.reporter.clone();
-    let shutdown = running.shutdown.clone();
-    let thread = Arc::clone(&running.mirrors.thread);
-    let is_simulated = world.one_thread;
-    spawn_until(&running.shutdown, async move {
+    let reporter = handles.reporter.clone();
+    let shutdown = handles.shutdown.clone();
+    let thread = Arc::clone(&mirrors.thread);
+    let is_simulated = handles.is_simulated;
+    spawn_until(&handles.shutdown, async move {
         let mut images = parts.images.clone();
         tokio::select! {
             biased;

@@ -1,11 +1,14 @@
-//! A thread with a single-threaded runtime, for a service that must not delay the broker's actors.
+//! Threads for the services that must not delay the broker's actors.
 
 use tokio::sync::oneshot;
 use tokio::task::LocalSet;
 
+use milena_actors::runtime::disk_threads::DiskThreads;
 use milena_net::LocalBoxFuture;
+use milena_tier::Blocking;
 
-pub(super) struct LocalThread {
+/// A thread with a single-threaded runtime.
+pub(crate) struct LocalThread {
     thread: std::thread::JoinHandle<()>,
     ended: oneshot::Receiver<()>,
 }
@@ -13,7 +16,7 @@ pub(super) struct LocalThread {
 impl LocalThread {
     /// Starts the thread `milena-<name>`, which ends with the future that `run` returns. A failure
     /// is logged. In the simulation, the future becomes a task of the current thread instead.
-    pub(super) fn spawn(
+    pub(crate) fn spawn(
         name: &'static str,
         is_simulated: bool,
         run: Box<dyn FnOnce() -> LocalBoxFuture<'static, ()> + Send>,
@@ -49,9 +52,19 @@ impl LocalThread {
         })
     }
 
-    pub(super) async fn join(self) {
+    pub(crate) async fn join(self) {
         let _ = self.ended.await;
         // A thread that panicked has ended too.
         let _ = self.thread.join();
     }
+}
+
+pub(crate) fn blocking(threads: DiskThreads) -> Blocking {
+    Blocking::new(move |job| {
+        let threads = threads.clone();
+        Box::pin(async move {
+            // A job that did not run is reported through its own channel.
+            let _ = threads.run(job).await;
+        })
+    })
 }

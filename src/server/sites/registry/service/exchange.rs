@@ -10,7 +10,6 @@ use bytes::Bytes;
 use serde_json::Value;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::access;
 use super::replica::STALE_AFTER;
 use super::{Service, unavailable};
 use milena_actors::schema_log::{Position, Response as LogResponse};
@@ -67,7 +66,11 @@ impl Drop for Exchange<'_> {
             } else {
                 Value::from_iter(settings)
             },
-            ..access::event(EventType::Change, self.caller, format!("{method} {target}"))
+            ..self.service.access.event(
+                EventType::Change,
+                self.caller,
+                format!("{method} {target}"),
+            )
         });
     }
 }

@@ -12,20 +12,22 @@ use std::time::Duration;
 use tokio::task::{AbortHandle, JoinSet};
 
 use super::table_task::{self, Assignment, Shared};
-use crate::broker::running::Running;
-use crate::broker::{Environment, World, object_store};
 use crate::embedding::{InProcess, local_identity};
+use crate::handles::Handles;
 use crate::monitoring::Reporter;
+use crate::threads::blocking;
 use milena_actors::runtime::clock::Clock;
 use milena_api::authorization::tables_principal;
 use milena_client::registry_transports::BrokerTransport;
 use milena_config::ServerConfig;
 use milena_metadata::{ConfigLayers, ConfigTables, EffectiveConfig, Image, table_settings};
 use milena_net::Network;
+use milena_net::connector::Random;
 use milena_registry::client::Client as Registry;
 use milena_settings::key;
 use milena_settings::properties::{parser, providers};
 use milena_tables::{Lake, Mapping, Outside, SyncOptions, Worker};
+use milena_telemetry::metrics::Metrics;
 use milena_tier::Blocking;
 use milena_wire::model::health::{Kind, Problem, Severity};
 
@@ -40,7 +42,8 @@ pub(super) struct Service {
     warehouse: String,
     tables: Arc<ConfigTables>,
     in_process: Arc<InProcess>,
-    environment: Environment,
+    metrics: Metrics,
+    random: Random,
     network: Arc<dyn Network>,
     blocking: Blocking,
     clock: Clock,
@@ -51,10 +54,8 @@ pub(super) struct Service {
 impl Service {
     /// Returns `None` if the broker has no warehouse.
     pub(super) fn new(
-        running: &Running,
+        handles: &Handles,
         config: &ServerConfig,
-        environment: &Environment,
-        world: &World,
         in_process: &Arc<InProcess>,
     ) -> Option<Service> {
         let tables = config.tables();
@@ -63,14 +64,14 @@ impl Service {
             .get::<String>(key!("milena.tables.warehouse"))
             .filter(|text| !text.is_empty())?;
         // They are never joined, so that a hanging file system cannot delay the shutdown.
-        let threads = world.threads.start_low_priority("tables", FILE_THREADS);
+        let threads = handles.threads.start_low_priority("tables", FILE_THREADS);
         let threads = threads
             .inspect_err(|error| log::error!("cannot start the threads of tables: {error}"))
             .ok()?;
         let held_bytes = Arc::new(AtomicU64::new(0));
         let held = Arc::clone(&held_bytes);
         let limit = file.read(key!("milena.tables.memory.bytes"));
-        environment.metrics.memory.add_pool(
+        handles.metrics.memory.add_pool(
             "tables",
             Some(limit),
             Box::new(move || held.load(Ordering::Relaxed)),
@@ -79,11 +80,12 @@ impl Service {
             warehouse,
             tables: tables.into(),
             in_process: Arc::clone(in_process),
-            environment: environment.clone(),
-            network: Arc::clone(&world.outside),
-            blocking: object_store::blocking(threads),
-            clock: world.clock,
-            reporter: running.monitoring.reporter.clone(),
+            metrics: handles.metrics.clone(),
+            random: Arc::clone(&handles.random),
+            network: Arc::clone(&handles.outside),
+            blocking: blocking(threads),
+            clock: handles.clock,
+            reporter: handles.reporter.clone(),
             held_bytes,
         })
     }
@@ -91,7 +93,7 @@ impl Service {
     /// Runs until the broker's shutdown begins.
     pub(super) async fn run(self) {
         milena_platform::process::lower_thread_priority();
-        let mut alarm = self.environment.metrics.problems.alarm();
+        let mut alarm = self.metrics.problems.alarm();
         let serve = async {
             loop {
                 match self.open().await {
@@ -142,7 +144,7 @@ impl Service {
             network: Arc::clone(&self.network),
             blocking: self.blocking.clone(),
             now: Rc::new(move || clock.wall()),
-            random: Arc::clone(&self.environment.random),
+            random: Arc::clone(&self.random),
         };
         let lake = Lake::open(&self.warehouse, &properties, outside, true).await?;
         let client = self.in_process.client(
@@ -154,7 +156,7 @@ impl Service {
             EffectiveConfig::of_file(&self.tables).read(key!("milena.tables.memory.bytes"));
         let shared = Shared {
             worker: Worker::new(client, registry, lake, memory_bytes)?,
-            metrics: self.environment.metrics.clone(),
+            metrics: self.metrics.clone(),
             reporter: self.reporter.clone(),
             clock,
         };

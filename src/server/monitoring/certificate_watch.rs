@@ -21,7 +21,7 @@ const REPLACEMENT_TIME: Duration = Duration::from_secs(3);
 const RENEW: &str = "replace the certificate in its file, which needs no restart; if you have, the node's log says why it keeps the previous one";
 
 /// The state of the watch between two updates.
-pub(super) struct CertificateWatch {
+pub(crate) struct CertificateWatch {
     listener: String,
     /// Whether the other nodes verify the certificate.
     is_between_nodes: bool,
@@ -33,7 +33,7 @@ pub(super) struct CertificateWatch {
 }
 
 impl CertificateWatch {
-    pub(super) fn new(
+    pub(crate) fn new(
         listener: &str,
         is_between_nodes: bool,
         metrics: &Metrics,
@@ -51,7 +51,7 @@ impl CertificateWatch {
     }
 
     /// Checks the certificates in use, and the settings with which the node would restart.
-    pub(super) fn update(&mut self, in_use: &[Lifetime], at_restart: &TlsSettings) {
+    pub(crate) fn update(&mut self, in_use: &[Lifetime], at_restart: &TlsSettings) {
         let listener = &self.listener;
         let now = self.clock.wall().0 / 1000;
         if let Some(first) = in_use.iter().map(|it| *it.valid.end()).min() {

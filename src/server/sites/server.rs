@@ -1,4 +1,4 @@
-//! The port, the certificate and the thread of the web console or of the schema registry.
+//! The port, the certificate and the thread of a site.
 //!
 //! Each therefore uses neither the connections of health probes nor the threads of the data path.
 //! Invariant: the broker runs even if the port cannot be bound or the thread cannot be started.
@@ -8,19 +8,15 @@ use std::rc::Rc;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use super::StartError;
-use super::certificate_watch::CertificateWatch;
-use super::local_thread::LocalThread;
-use super::world::World;
-use crate::monitoring::HttpPort;
+use crate::monitoring::{CertificateWatch, HttpPort};
+use crate::threads::LocalThread;
 use milena_actors::runtime::clock::Clock;
-use milena_api::registry_link::RegistryLink;
 use milena_config::console::Https;
 use milena_config::{Address, ServerConfig};
-use milena_net::Shutdown;
 use milena_net::http::{self, ServerOptions, Site};
 use milena_net::listener::Listener;
 use milena_net::tls::{TlsAcceptor, TlsError, TlsSettings};
+use milena_net::{NetError, Network, Shutdown};
 use milena_telemetry::metrics::Metrics;
 
 /// How often the TLS files are checked for changes.
@@ -29,50 +25,49 @@ const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 /// The names of a server.
 #[derive(Clone, Copy)]
 pub(super) struct Names {
-    /// As in `milena.NAME.https` and `listener.name.NAME.ssl.*`.
+    /// As in `listener.name.NAME.ssl.*`.
     pub(super) short: &'static str,
     /// For the log.
     pub(super) purpose: &'static str,
     pub(super) listener_key: &'static str,
+    pub(super) https_key: &'static str,
 }
 
-/// The services of one broker that have a thread from its start.
-pub(super) struct Sites {
-    pub(super) console: HttpServer,
-    pub(super) registry: HttpServer,
-    pub(super) registry_link: Option<Arc<RegistryLink>>,
-    pub(super) tables: Option<LocalThread>,
+/// What the servers need before the broker has started.
+pub(crate) struct Ports<'a> {
+    pub network: &'a Arc<dyn Network>,
+    pub is_simulated: bool,
+    pub metrics: &'a Metrics,
+    pub clock: Clock,
 }
 
-impl Sites {
-    /// Makes the servers report the expiry of their certificates.
-    pub(super) fn watch_certificates(&mut self, metrics: &Metrics, clock: Clock) {
-        for endpoint in self
-            .console
-            .endpoint
-            .iter_mut()
-            .chain(&mut self.registry.endpoint)
-        {
-            let watch = || CertificateWatch::new(endpoint.names.short, false, metrics, clock);
-            endpoint.watch = endpoint.tls.is_some().then(watch);
-        }
-    }
+/// Why a site prevents the start of its broker.
+pub(crate) struct SiteError {
+    /// The site, and the setting that is at fault.
+    pub listener: String,
+    pub source: NetError,
+}
 
-    /// Waits for the threads to end. The broker's shutdown must have begun.
-    pub(super) async fn join(&mut self) {
-        self.console.join().await;
-        self.registry.join().await;
-        if let Some(thread) = self.tables.take() {
-            thread.join().await;
+impl SiteError {
+    /// Reports a site that `key` enables in a program without its Cargo feature.
+    pub(super) fn not_built(names: Names, key: &str, feature: &str, port: u16) -> SiteError {
+        SiteError {
+            listener: format!("{} ({key}=true)", names.short),
+            source: NetError::Bind {
+                address: ([0, 0, 0, 0], port).into(),
+                source: std::io::Error::other(format!(
+                    "the program was built without Milena's Cargo feature `{feature}`"
+                )),
+            },
         }
     }
 }
 
 /// The default is a disabled server.
 #[derive(Default)]
-pub(super) struct HttpServer {
+pub(crate) struct HttpServer {
     /// The bound address, once the port is open.
-    pub(super) address: Arc<OnceLock<SocketAddr>>,
+    pub address: Arc<OnceLock<SocketAddr>>,
     /// `None` if the server is disabled or has been started.
     endpoint: Option<Endpoint>,
     /// The thread, and a channel that closes when it ends.
@@ -94,8 +89,8 @@ impl HttpServer {
         address: Address,
         https: Https,
         config: &ServerConfig,
-        world: &World,
-    ) -> Result<HttpServer, StartError> {
+        ports: &Ports<'_>,
+    ) -> Result<HttpServer, SiteError> {
         let name = names.short;
         let tls = (https == Https::On)
             .then(|| {
@@ -103,25 +98,26 @@ impl HttpServer {
                 Ok((Arc::new(TlsAcceptor::new(settings.clone())?), settings))
             })
             .transpose()
-            .map_err(|error: TlsError| StartError::Listener {
-                listener: format!("{name} (milena.{name}.https=on)"),
+            .map_err(|error: TlsError| SiteError {
+                listener: format!("{name} ({}=on)", names.https_key),
                 source: error.into(),
             })?;
         let port = HttpPort {
-            network: Arc::clone(&world.outside),
+            network: Arc::clone(ports.network),
             address,
             bound: Arc::default(),
             purpose: names.purpose,
             key: names.listener_key,
         };
+        let watch = || CertificateWatch::new(name, false, ports.metrics, ports.clock);
         Ok(HttpServer {
             address: Arc::clone(&port.bound),
             endpoint: Some(Endpoint {
                 names,
                 port,
+                watch: tls.is_some().then(watch),
                 tls,
-                watch: None,
-                is_simulated: world.one_thread,
+                is_simulated: ports.is_simulated,
             }),
             thread: None,
         })
@@ -145,7 +141,7 @@ impl HttpServer {
         self.thread = LocalThread::spawn(name, is_simulated, Box::new(serve));
     }
 
-    async fn join(&mut self) {
+    pub(super) async fn join(&mut self) {
         if let Some(thread) = self.thread.take() {
             thread.join().await;
         }

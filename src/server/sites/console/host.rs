@@ -7,10 +7,10 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 
 use super::openid::OpenIdProvider;
-use crate::broker::connection_acceptor::{AcceptorParts, authenticators};
-use crate::broker::http_logins::Logins;
 use crate::embedding::InProcess;
+use crate::handles::{Handles, LoginRules};
 use crate::monitoring::{ClusterReports, Query, Report, Reporter};
+use crate::sites::logins::Logins;
 use milena_actors::partition::settings::SettingsSource;
 use milena_actors::runtime::clock::Clock;
 use milena_api::authorization::{Authorization, DenialLogging};
@@ -53,21 +53,22 @@ pub(super) struct BrokerHost {
 
 impl BrokerHost {
     pub(super) fn new(
-        parts: AcceptorParts,
+        handles: Handles,
+        logins: &LoginRules,
         in_process: Arc<InProcess>,
         provider: Option<OpenIdProvider>,
     ) -> BrokerHost {
         BrokerHost {
             in_process,
-            logins: Logins(authenticators(&parts)),
+            logins: Logins(logins.authenticators(&handles)),
             provider,
-            authorization: parts.authorization,
-            reports: ClusterReports::new(parts.reporter.clone()),
-            reporter: parts.reporter,
-            image: parts.image,
-            settings: parts.settings,
-            clock: parts.clock,
-            random: parts.random,
+            authorization: handles.authorization,
+            reports: ClusterReports::new(handles.reporter.clone()),
+            reporter: handles.reporter,
+            image: handles.image,
+            settings: handles.settings,
+            clock: handles.clock,
+            random: handles.random,
         }
     }
 }

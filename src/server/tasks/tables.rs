@@ -9,33 +9,25 @@ mod table_task;
 
 use std::sync::Arc;
 
-use super::running::Running;
-use super::{Environment, World};
 use crate::embedding::InProcess;
+use crate::handles::Handles;
+use crate::threads::LocalThread;
 use milena_config::ServerConfig;
 use milena_metadata::table_settings;
 use milena_wire::model::health::{Kind, Problem, Severity};
 
 #[cfg_attr(not(feature = "tables"), expect(unused_variables))]
-pub(super) fn start(
-    running: &mut Running,
+pub(crate) fn start(
+    handles: &Handles,
     config: &ServerConfig,
-    environment: &Environment,
-    world: &World,
-    in_process: Arc<InProcess>,
-) {
+    in_process: &Arc<InProcess>,
+) -> Option<LocalThread> {
     #[cfg(feature = "tables")]
-    if running.is_broker
-        && !world.one_thread
-        && let Some(service) =
-            service::Service::new(running, config, environment, world, &in_process)
+    if handles.is_broker
+        && !handles.is_simulated
+        && let Some(service) = service::Service::new(handles, config, in_process)
     {
-        running.sites.tables = super::local_thread::LocalThread::spawn(
-            "tables",
-            false,
-            Box::new(|| Box::pin(service.run())),
-        );
-        return;
+        return LocalThread::spawn("tables", false, Box::new(|| Box::pin(service.run())));
     }
     let advice = if cfg!(feature = "tables") {
         "set milena.tables.warehouse on every broker"
@@ -58,8 +50,9 @@ pub(super) fn start(
             advice,
         ))
     };
-    environment
+    handles
         .metrics
         .problems
         .add_check("tables", move || Vec::from_iter(check()));
+    None
 }

@@ -11,7 +11,7 @@ use actix::Recipient;
 use arc_swap::ArcSwap;
 use tokio::time::{Instant, sleep};
 
-use super::running::Running;
+use crate::handles::Handles;
 use crate::monitoring::spawn_until;
 use milena_actors::control_plane::ControllerRequest;
 use milena_actors::log_dir::assignment::LogDirs;
@@ -28,17 +28,17 @@ const IDLE_FACTOR: u32 = 5;
 const INTERVAL_PER_REPLICA: Duration = Duration::from_micros(100);
 
 /// Spawns the task, which runs until the broker stops.
-pub(super) fn begin(running: &Running) {
-    if !running.is_broker || running.quorum.heartbeats.is_none() {
+pub(crate) fn begin(handles: &Handles) {
+    if !handles.is_broker || !handles.is_clustered {
         return;
     }
     let reports = run(
-        running.registration.broker,
-        Arc::clone(&running.image),
-        Arc::clone(&running.disks.log_dirs),
-        running.quorum.controller.clone(),
+        handles.node,
+        Arc::clone(&handles.image),
+        Arc::clone(&handles.log_dirs),
+        handles.controller.clone(),
     );
-    spawn_until(&running.shutdown, reports);
+    spawn_until(&handles.shutdown, reports);
 }
 
 async fn run(

@@ -8,7 +8,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::Environment;
 use milena_api::sasl::TokenKeys;
 use milena_config::{JwksSource, Listener as ListenerConfig, ServerConfig};
 use milena_net::http_client::HttpClient;
@@ -20,17 +19,17 @@ use milena_telemetry::problems::Problems;
 use milena_wire::model::health::{Kind, Problem, Severity};
 
 /// The shortest time between two fetches caused by an unknown key id, which any client can send.
-pub(super) const MISSED_PAUSE: Duration = Duration::from_secs(10);
+pub(crate) const MISSED_PAUSE: Duration = Duration::from_secs(10);
 /// Shorter failures are left to the retries.
 const FAILURE_TIME_MAX: Duration = Duration::from_secs(5);
 /// The largest file of keys.
 const FILE_BYTES_MAX: usize = 1 << 20;
 
 /// Starts fetching, until `shutdown`, the keys of those `listeners` that accept tokens.
-pub(super) fn begin(
+pub(crate) fn begin(
     config: &ServerConfig,
     listeners: &[ListenerConfig],
-    environment: &Environment,
+    (disk, problems): (&Arc<dyn Disk>, &Problems),
     network: &Arc<dyn Network>,
     shutdown: &Shutdown,
 ) -> BTreeMap<String, Arc<TokenKeys>> {
@@ -48,8 +47,8 @@ pub(super) fn begin(
         let fetcher = Fetcher {
             source: source.clone(),
             listener: listener.name.clone(),
-            problems: environment.metrics.problems.clone(),
-            disk: Arc::clone(&environment.disk),
+            problems: problems.clone(),
+            disk: Arc::clone(disk),
             network: Arc::clone(network),
             keys,
         };

@@ -11,7 +11,7 @@ use std::time::Duration;
 use actix::WeakRecipient;
 use arc_swap::ArcSwap;
 
-use super::running::Running;
+use crate::handles::Handles;
 use milena_actors::control_plane::ControllerRequest;
 use milena_metadata::controller::{ConfigOperation, Operation, Reply, Request, records_level};
 use milena_metadata::min_isr::{self, MIN_ISR};
@@ -39,30 +39,31 @@ struct MinIsrTask {
 }
 
 /// Makes the first attempt, then keeps checking in the background until the node stops.
-pub(super) async fn start(running: &Running, tables: ConfigTables) {
+/// `began_empty` means that the node started without a metadata log.
+pub(crate) async fn start(handles: &Handles, tables: ConfigTables, began_empty: bool) {
     // A single-node broker has only one replica of each partition.
-    if running.quorum.heartbeats.is_none() {
+    if !handles.is_clustered {
         return;
     }
     let mut task = MinIsrTask {
-        node: running.registration.broker.to_string(),
-        is_joining: is_joining(running),
+        node: handles.node.to_string(),
+        is_joining: is_joining(handles, began_empty),
         tables,
-        image: Arc::clone(&running.image),
-        controller: running.quorum.controller.downgrade(),
+        image: Arc::clone(&handles.image),
+        controller: handles.controller.downgrade(),
         reported: None,
     };
     task.check().await;
-    milena_net::spawn(task.run(running.shutdown.clone()));
+    milena_net::spawn(task.run(handles.shutdown.clone()));
 }
 
 /// Whether the cluster has topics, and this node is new. A node with replicas has only replaced
 /// its disk.
-fn is_joining(running: &Running) -> bool {
-    let image = running.image.load();
+fn is_joining(handles: &Handles, began_empty: bool) -> bool {
+    let image = handles.image.load();
     let mut partitions = image.topics.values().flat_map(|topic| &topic.partitions);
-    let has_replicas = partitions.any(|it| it.replicas.contains(&running.registration.broker));
-    let is_new = running.quorum.began_empty && !has_replicas;
+    let has_replicas = partitions.any(|it| it.replicas.contains(&handles.node));
+    let is_new = began_empty && !has_replicas;
     is_new && !image.topics.is_empty() && records_level(&image) >= LEVEL_WITH_STORED_VALUES
 }
 

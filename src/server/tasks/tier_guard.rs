@@ -10,8 +10,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use tokio::time::{sleep, timeout};
 
-use super::Environment;
-use super::running::Running;
+use crate::handles::Handles;
 use milena_config::ServerConfig;
 use milena_metadata::{EffectiveConfig, Image};
 use milena_net::Shutdown;
@@ -41,24 +40,19 @@ pub(super) struct TierGuard {
 }
 
 impl TierGuard {
-    pub(super) fn new(
-        tier: Tier,
-        running: &Running,
-        config: &ServerConfig,
-        environment: &Environment,
-    ) -> TierGuard {
+    pub(super) fn new(tier: Tier, handles: &Handles, config: &ServerConfig) -> TierGuard {
         let tables = config.tables();
         let file = EffectiveConfig::of_file(&tables);
         let interval = file.millis(key!("remote.log.manager.task.interval.ms"));
-        let incarnation = running.registration.incarnation;
+        let incarnation = handles.incarnation;
         TierGuard {
             watch: WriterWatch::new(tier.clone(), config.node.id, incarnation, interval),
             tier,
-            image: Arc::clone(&running.image),
-            disk: Arc::clone(&environment.disk),
+            image: Arc::clone(&handles.image),
+            disk: Arc::clone(&handles.disk),
             metadata_dir: config.log_dirs.absolute_metadata(),
             is_claim_forced: file.read(key!("milena.tier.claim")),
-            alarm: environment.metrics.problems.alarm(),
+            alarm: handles.metrics.problems.alarm(),
         }
     }
 

@@ -1,26 +1,26 @@
 //! Starts the background tasks that use the object store, once the broker is registered.
 
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
-use super::Environment;
-use super::running::Running;
 use super::tier_guard::TierGuard;
 use crate::backup::snapshot_writer::SnapshotWriter;
 use crate::backup::writer::BackupWriter;
+use crate::handles::Handles;
 use crate::monitoring::spawn_until;
-use milena_actors::runtime::clock::Clock;
+use milena_actors::tiering::Tiering;
 use milena_config::ServerConfig;
 use milena_metadata::EffectiveConfig;
 use milena_settings::key;
+use milena_tier::Tier;
 
 /// Spawns the tasks that guard the store, and write backups and snapshots. They run until the broker stops.
-pub(super) fn start_tasks(
-    running: &Running,
+pub(crate) fn start_tasks(
+    handles: &Handles,
     config: &ServerConfig,
-    environment: &Environment,
-    clock: Clock,
+    tier: Option<Tier>,
+    tiering: Option<Arc<Tiering>>,
 ) {
-    let Some(tier) = running.disks.tier.get().filter(|_| running.is_broker) else {
+    let Some(tier) = tier.filter(|_| handles.is_broker) else {
         return;
     };
     if tier.is_read_only() {
@@ -30,13 +30,13 @@ pub(super) fn start_tasks(
         );
         return;
     }
-    let guard = TierGuard::new(tier.clone(), running, config, environment);
-    milena_net::spawn(guard.run(running.shutdown.clone()));
+    let guard = TierGuard::new(tier.clone(), handles, config);
+    milena_net::spawn(guard.run(handles.shutdown.clone()));
     let tables = config.tables();
     let file = EffectiveConfig::of_file(&tables);
     let interval = file.millis(key!("milena.tier.backup.interval.ms"));
     let snapshot_interval = file.millis(key!("milena.tier.snapshot.interval.ms"));
-    if let Some(tiering) = running.disks.tier.tiering.get().and_then(Weak::upgrade)
+    if let Some(tiering) = tiering
         && !interval.is_zero()
         && !snapshot_interval.is_zero()
     {
@@ -44,28 +44,28 @@ pub(super) fn start_tasks(
             tier: tier.clone(),
             tiering,
             broker: config.node.id,
-            image: Arc::clone(&running.image),
+            image: Arc::clone(&handles.image),
             tables: tables.clone(),
-            router: running.router.clone(),
-            clock,
-            metrics: environment.metrics.tier.clone(),
-            problems: environment.metrics.problems.clone(),
+            router: handles.routers.partitions.clone(),
+            clock: handles.clock,
+            metrics: handles.metrics.tier.clone(),
+            problems: handles.metrics.problems.clone(),
             interval: snapshot_interval,
             delete_delay: file.millis(key!("milena.tier.delete.delay.ms")),
         };
-        spawn_until(&running.shutdown, writer.run());
+        spawn_until(&handles.shutdown, writer.run());
     }
     let writer = BackupWriter {
         tier,
-        cluster_id: running.disks.cluster_id.clone(),
+        cluster_id: handles.facts.cluster_id.clone(),
         broker: config.node.id,
-        image: Arc::clone(&running.image),
+        image: Arc::clone(&handles.image),
         tables,
-        groups: running.groups.clone(),
-        clock,
-        metrics: environment.metrics.tier.clone(),
-        problems: environment.metrics.problems.clone(),
+        groups: handles.routers.groups.clone(),
+        clock: handles.clock,
+        metrics: handles.metrics.tier.clone(),
+        problems: handles.metrics.problems.clone(),
         interval: Some(interval).filter(|interval| !interval.is_zero()),
     };
-    spawn_until(&running.shutdown, writer.run());
+    spawn_until(&handles.shutdown, writer.run());
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::replica::Replica;
-use crate::broker::connection_acceptor::AcceptorParts;
+use crate::handles::Handles;
 use milena_config::ServerConfig;
 use milena_metadata::EffectiveConfig;
 use milena_settings::key;
@@ -16,11 +16,8 @@ const KEY: &str = "milena.registry.bytes.max";
 const INTERVAL: Duration = Duration::from_secs(5);
 
 /// Returns a function that reads the current limit.
-pub(super) fn source(
-    config: &ServerConfig,
-    parts: &AcceptorParts,
-) -> Box<dyn Fn() -> usize + Send> {
-    let image = Arc::clone(&parts.image);
+pub(super) fn source(config: &ServerConfig, handles: &Handles) -> Box<dyn Fn() -> usize + Send> {
+    let image = Arc::clone(&handles.image);
     let tables = config.tables();
     let node = config.node.id;
     let default = config.registry().map_or(0, |it| it.state_bytes_max);

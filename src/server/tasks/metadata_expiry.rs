@@ -6,10 +6,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::running::Running;
+use crate::handles::Handles;
 use milena_actors::control_plane::ControllerRequest;
 use milena_actors::deletion_hold::Cause;
-use milena_actors::runtime::clock::Clock;
 use milena_config::ServerConfig;
 use milena_metadata::controller::{Request, RetentionChange};
 use milena_metadata::{EffectiveConfig, Image};
@@ -22,13 +21,12 @@ const TOPIC_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 type Check = fn(&Image, Timestamp) -> Option<Request>;
 
 /// Spawns the periodic checks, which run until the broker stops.
-pub(super) fn begin(running: &Running, config: &ServerConfig, clock: Clock) {
-    if !running.is_broker {
+pub(crate) fn begin(handles: &Handles, config: &ServerConfig) {
+    if !handles.is_broker {
         return;
     }
     repeat(
-        running,
-        clock,
+        handles,
         (TOPIC_CHECK_INTERVAL, Cause::DeletedTopics),
         expired_topics,
     );
@@ -37,7 +35,7 @@ pub(super) fn begin(running: &Running, config: &ServerConfig, clock: Clock) {
     let secret: Option<String> = file.get(key!("delegation.token.secret.key"));
     if secret.is_some_and(|secret| !secret.is_empty()) {
         let interval = file.millis(key!("delegation.token.expiry.check.interval.ms"));
-        repeat(running, clock, (interval, Cause::IdleState), expired_tokens);
+        repeat(handles, (interval, Cause::IdleState), expired_tokens);
     }
 }
 
@@ -54,11 +52,12 @@ fn expired_tokens(image: &Image, now: Timestamp) -> Option<Request> {
     (!ids.is_empty()).then_some(Request::RemoveDelegationTokens { ids })
 }
 
-fn repeat(running: &Running, clock: Clock, (interval, cause): (Duration, Cause), check: Check) {
-    let image = Arc::clone(&running.image);
-    let hold = running.disks.hold.clone();
-    let shutdown = running.shutdown.clone();
-    let controller = running.quorum.controller.clone();
+fn repeat(handles: &Handles, (interval, cause): (Duration, Cause), check: Check) {
+    let image = Arc::clone(&handles.image);
+    let hold = handles.hold.clone();
+    let clock = handles.clock;
+    let shutdown = handles.shutdown.clone();
+    let controller = handles.controller.clone();
     milena_net::spawn(async move {
         loop {
             tokio::select! {

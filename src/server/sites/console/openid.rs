@@ -9,15 +9,14 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
-use crate::broker::connection_acceptor::AcceptorParts;
-use crate::broker::http_logins::{self, SignOn};
-use crate::broker::jwks::MISSED_PAUSE;
+use crate::handles::{Handles, LoginRules};
+use crate::sites::logins::{self, SignOn};
+use crate::tasks::jwks::MISSED_PAUSE;
 use milena_actors::runtime::clock::Clock;
 use milena_api::sasl::TokenKeys;
 use milena_config::console::SingleSignOnConfig;
 use milena_console::SignOnError::{self, Rejected, Unavailable};
 use milena_console::{IdentityProvider, LocalFuture, Login};
-use milena_net::Network;
 use milena_net::http::StatusCode;
 use milena_net::http_client::HttpClient;
 use milena_security::redaction::redact_url;
@@ -45,18 +44,18 @@ pub(super) struct OpenIdProvider {
 impl OpenIdProvider {
     pub(super) fn new(
         config: SingleSignOnConfig,
-        parts: &AcceptorParts,
-        network: Arc<dyn Network>,
+        handles: &Handles,
+        logins: &LoginRules,
     ) -> Option<OpenIdProvider> {
         Some(OpenIdProvider {
-            keys: Arc::clone(parts.token_keys.get(&config.listener)?),
+            keys: Arc::clone(logins.token_keys.get(&config.listener)?),
             client: config.client,
             listener: config.listener,
             http: HttpClient {
-                network,
+                network: Arc::clone(&handles.outside),
                 tls: config.tls,
             },
-            clock: parts.clock,
+            clock: handles.clock,
             discovered: Mutex::default(),
         })
     }
@@ -248,7 +247,7 @@ impl IdentityProvider for OpenIdProvider {
 
     fn renew<'a>(&'a self, login: &'a Login) -> LocalFuture<'a, Result<Login, SignOnError>> {
         Box::pin(async move {
-            let token = http_logins::refresh_token(login).unwrap_or_default();
+            let token = logins::refresh_token(login).unwrap_or_default();
             let mut tokens = self.request_tokens(Grant::RefreshToken(&token)).await?;
             tokens.refresh_token.get_or_insert(token);
             let renewed = self.log_in(tokens, Some(login)).await?;
