@@ -38,13 +38,14 @@ RUN /tmp/container/install && rm -r /tmp/container
 USER 1000
 WORKDIR /var/lib/kafka
 VOLUME /var/lib/kafka/data
-EXPOSE 8081 9092 9404
+EXPOSE 8081 8082 9092 9404
 ENV PATH=$PATH:/opt/kafka/bin
 # MILENA_DEFAULT_* applies only where no file, KAFKA_* variable or --override sets the key.
 ENV MILENA_DEFAULT_LISTENERS=PLAINTEXT://:9092 \
     MILENA_DEFAULT_ADVERTISED_LISTENERS=PLAINTEXT://localhost:9092 \
     MILENA_DEFAULT_LOG_DIRS=/var/lib/kafka/data \
     MILENA_DEFAULT_MILENA_HTTP_LISTENER=0.0.0.0:9404 \
+    MILENA_DEFAULT_MILENA_HTTP_API_LISTENER=0.0.0.0:8082 \
     MILENA_DEFAULT_MILENA_REGISTRY_LISTENER=0.0.0.0:8081 \
     MILENA_CONFIG_FILES=/mnt/shared/config/server.properties:/bitnami/kafka/config/server.properties:/opt/bitnami/kafka/config/server.properties \
     MILENA_VOLUMES=/bitnami/kafka/data:/kafka/data:/tmp/kraft-combined-logs:/tmp/kafka-logs \

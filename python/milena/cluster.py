@@ -48,7 +48,7 @@ class Cluster:
     The brokers are ready when the constructor returns. They stop on `close()`, at the end of a `with` block, or when
     this process exits. `config` takes the keys of `server.properties`, and an unknown one causes a warning.
     With `console`, the web console is served at `console_url`. With the key `milena.registry.enable`, the schema
-    registry is served at `registry_url`.
+    registry is served at `registry_url`, and with `milena.http.api.enable` the HTTP API at `http_api_url`.
     """
 
     def __init__(self, nodes: int = 1, config: Mapping[str, object] | None = None, console: bool = False) -> None:
@@ -62,6 +62,7 @@ class Cluster:
         self.control_url: str = ready["control_url"]
         self.console_url: str | None = ready.get("console_url")
         self.registry_url: str | None = ready.get("registry_url")
+        self.http_api_url: str | None = ready.get("http_api_url")
         try:
             for line in self.log().splitlines():
                 if line.startswith("warning: "):

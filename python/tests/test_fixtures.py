@@ -240,6 +240,13 @@ def test_the_registry_is_served_on_request(kafka: milena.Cluster) -> None:
         assert json.load(response) == []
 
 
+@pytest.mark.parametrize("kafka_config", [{"milena.http.api.enable": True}])
+def test_the_http_api_is_served_on_request(kafka: milena.Cluster) -> None:
+    direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+    with direct.open(f"{kafka.http_api_url}/topics/letters/raw", b"dear", timeout=SECONDS_MAX) as response:
+        assert json.load(response)["offset"] == 0
+
+
 def test_one_topic_fails_while_the_others_in_its_requests_succeed(kafka: milena.Cluster) -> None:
     kafka.create_topic("letters")
     kafka.create_topic("bills")

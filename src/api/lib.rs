@@ -48,6 +48,7 @@ pub mod throttling;
 mod transactions;
 
 pub use admin::alter_replica_log_dirs;
+pub use data::produce::schema_ids;
 pub use security::impersonation;
 
 #[cfg(test)]

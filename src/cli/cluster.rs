@@ -18,11 +18,11 @@ use tokio::sync::mpsc;
 use super::fail;
 use super::health::{self, HealthArguments};
 use super::hold::{self, HoldArguments};
-use super::serve::{CONSOLE_AT, REGISTRY_AT};
+use super::serve::{CONSOLE_AT, HTTP_API_AT, REGISTRY_AT};
 use super::signals::StopSignals;
 use crate::client_properties::{last_value, properties_of, read_file};
 use milena_config::properties::parse;
-use milena_config::registry::{ENABLE, LISTENER};
+use milena_config::{http_api, registry};
 
 /// The default number of brokers.
 const BROKERS: u16 = 3;
@@ -54,6 +54,10 @@ pub(super) struct ClusterArguments {
     /// enabled in their properties files
     #[arg(long)]
     registry: bool,
+    /// Produce and fetch records over HTTP on every broker, at the ports 8181, 8182 and so on. It stays
+    /// enabled in their properties files
+    #[arg(long)]
+    http: bool,
     /// Log level of the brokers: error, warn, info, debug, trace or off, optionally per module
     #[arg(long, value_name = "LEVEL", default_value = LOG_LEVEL)]
     log_level: String,
@@ -86,10 +90,11 @@ fn run_local(arguments: &ClusterArguments) -> ExitCode {
         found => found,
     };
     let files = files.and_then(|files| {
-        if arguments.registry {
+        let services = [(arguments.registry, REGISTRY), (arguments.http, HTTP_API)];
+        for (_, service) in services.iter().filter(|(is_set, _)| *is_set) {
             (1..)
                 .zip(&files)
-                .try_for_each(|(id, file)| enable_registry(id, file))?;
+                .try_for_each(|(id, file)| service.enable(id, file))?;
         }
         Ok(files)
     });
@@ -182,18 +187,42 @@ min.insync.replicas={}
     )
 }
 
-/// Adds the registry's keys to a broker's file, so that the broker also has them when run on its own.
-fn enable_registry(id: u16, file: &Path) -> Result<(), String> {
-    let settings = properties_of(Some(file), &[])?;
-    let mut bytes = read_file(file)?;
-    if last_value(&settings, ENABLE) == Some("true") {
-        return Ok(());
+/// An optional HTTP service of the brokers.
+struct Service {
+    enable_key: &'static str,
+    listener_key: &'static str,
+    /// A broker's port is this plus its id.
+    base_port: u16,
+}
+
+const REGISTRY: Service = Service {
+    enable_key: registry::ENABLE,
+    listener_key: registry::LISTENER,
+    base_port: 8080,
+};
+const HTTP_API: Service = Service {
+    enable_key: http_api::ENABLE,
+    listener_key: http_api::LISTENER,
+    base_port: 8180,
+};
+
+impl Service {
+    /// Adds its keys to a broker's file, so that the broker also has them when run on its own.
+    fn enable(&self, id: u16, file: &Path) -> Result<(), String> {
+        let settings = properties_of(Some(file), &[])?;
+        let mut bytes = read_file(file)?;
+        if last_value(&settings, self.enable_key) == Some("true") {
+            return Ok(());
+        }
+        bytes.extend(format!("\n{}=true\n", self.enable_key).bytes());
+        if last_value(&settings, self.listener_key).is_none() {
+            bytes.extend(
+                format!("{}=127.0.0.1:{}\n", self.listener_key, self.base_port + id).bytes(),
+            );
+        }
+        std::fs::write(file, bytes)
+            .map_err(|error| format!("cannot write {}: {error}", file.display()))
     }
-    bytes.extend(format!("\n{ENABLE}=true\n").bytes());
-    if last_value(&settings, LISTENER).is_none() {
-        bytes.extend(format!("{LISTENER}=127.0.0.1:{}\n", 8080 + id).bytes());
-    }
-    std::fs::write(file, bytes).map_err(|error| format!("cannot write {}: {error}", file.display()))
 }
 
 /// Returns the client address from a broker's properties file.
@@ -303,8 +332,8 @@ struct Cluster {
     addresses: String,
     /// The lowest console URL of the brokers that are ready.
     console: Option<String>,
-    /// Their registry URLs.
-    registries: Vec<String>,
+    /// The URLs of their other HTTP services, by label.
+    services: [(&'static str, Vec<String>); 2],
     directory: PathBuf,
     /// The number of brokers that are not ready yet.
     starting: usize,
@@ -321,18 +350,20 @@ impl Cluster {
     fn handle_ready(&mut self, line: &str) {
         let url = |label| Some(line.split_once(label)?.1.split(',').next()?.to_owned());
         self.console = self.console.take().into_iter().chain(url(CONSOLE_AT)).min();
-        self.registries.extend(url(REGISTRY_AT));
-        self.registries.sort();
+        for (label, urls) in &mut self.services {
+            urls.extend(url(*label));
+            urls.sort();
+        }
         self.starting = self.starting.saturating_sub(1);
         if self.starting == 0 && !self.is_stopping {
             let console = self.console.as_ref();
             let console = console.map_or_else(String::new, |url| format!("{CONSOLE_AT}{url}; "));
-            let registry = match self.registries.join(",") {
-                urls if urls.is_empty() => urls,
-                urls => format!("{REGISTRY_AT}{urls}; "),
-            };
+            let served = self.services.iter().filter(|(_, urls)| !urls.is_empty());
+            let services = String::from_iter(
+                served.map(|(label, urls)| format!("{label}{}; ", urls.join(","))),
+            );
             print_line(&format!(
-                "cluster of {} brokers is ready: clients connect to {}; {console}{registry}data and configuration are in {}; press Ctrl-C to stop",
+                "cluster of {} brokers is ready: clients connect to {}; {console}{services}data and configuration are in {}; press Ctrl-C to stop",
                 self.brokers.len(),
                 self.addresses,
                 self.directory.display()
@@ -377,7 +408,7 @@ async fn supervise(arguments: &ClusterArguments, files: Vec<PathBuf>) -> ExitCod
         brokers: Vec::new(),
         addresses: addresses.collect::<Vec<_>>().join(","),
         console: None,
-        registries: Vec::new(),
+        services: [REGISTRY_AT, HTTP_API_AT].map(|label| (label, Vec::new())),
         directory: arguments.dir.clone(),
         starting: files.len(),
         is_stopping: false,
@@ -423,14 +454,14 @@ mod tests {
             ("milena.registry.listener=:7", ":7"),
         ] {
             std::fs::write(&file, text).unwrap();
-            enable_registry(2, &file).unwrap();
-            enable_registry(2, &file).unwrap();
+            REGISTRY.enable(2, &file).unwrap();
+            REGISTRY.enable(2, &file).unwrap();
             let settings = properties_of(Some(&file), &[]).unwrap();
-            assert_eq!(last_value(&settings, LISTENER), Some(address));
+            assert_eq!(last_value(&settings, registry::LISTENER), Some(address));
             assert_eq!(
                 std::fs::read_to_string(&file)
                     .unwrap()
-                    .matches(ENABLE)
+                    .matches(registry::ENABLE)
                     .count(),
                 1
             );

@@ -12,7 +12,7 @@ use std::rc::Rc;
 use super::signals::StopSignals;
 use super::{ServeArguments, fail, host, print, warn};
 use control::Control;
-use milena_config::{Notice, registry};
+use milena_config::{Notice, http_api, registry};
 use milena_net::Shutdown;
 use milena_net::http::{self, ServerOptions};
 use milena_net::listener::{ListenOptions, Listener};
@@ -62,13 +62,14 @@ async fn serve(arguments: &ServeArguments) -> Result<ExitCode, String> {
 async fn start_and_control(arguments: &ServeArguments) -> Result<ExitCode, String> {
     let nodes = usize::from(arguments.nodes.unwrap_or(1));
     let overrides = arguments.sources.overrides()?;
-    let has_registry = overrides.iter().any(|(key, _)| key == registry::ENABLE);
+    let has = |wanted| overrides.iter().any(|(key, _)| key == wanted);
     let console = arguments
         .console
         .then_some(EmbeddedCluster::CONSOLE_ON_FREE_PORT);
     let settings: Vec<(&str, &str)> = console
         .into_iter()
-        .chain(has_registry.then_some(EmbeddedCluster::REGISTRY_ON_FREE_PORT))
+        .chain(has(registry::ENABLE).then_some(EmbeddedCluster::REGISTRY_ON_FREE_PORT))
+        .chain(has(http_api::ENABLE).then_some(EmbeddedCluster::HTTP_API_ON_FREE_PORT))
         .chain(
             overrides
                 .iter()

@@ -330,6 +330,9 @@ struct ServeArguments {
     /// Serve the schema registry, by default on port 8081 (milena.registry.enable=true)
     #[arg(long)]
     registry: bool,
+    /// Produce and fetch records over HTTP, by default on port 8082 (milena.http.api.enable=true)
+    #[arg(long)]
+    http: bool,
     /// Stop when the parent process exits
     #[arg(long, hide = true)]
     with_parent: bool,

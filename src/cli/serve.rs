@@ -19,8 +19,8 @@ use super::signals::{HANGUP, StopSignals};
 use super::sources::SourceArguments;
 use super::{ServeArguments, daemon, fail, host, values_set};
 use milena_config::memory::is_lowered;
-use milena_config::registry;
 use milena_config::{Notice, ServerConfig};
+use milena_config::{http_api, registry};
 use milena_server::broker::connection_limits::connections_beside_logs;
 use milena_server::broker::{Broker, BrokerHandle, Environment};
 use milena_telemetry::log_levels::LogLevels;
@@ -31,15 +31,22 @@ use milena_wire::model::BrokerId;
 pub(super) const CONSOLE_AT: &str = "console at ";
 /// Precedes the URL of the schema registry in the ready line.
 pub(super) const REGISTRY_AT: &str = "schema registry at ";
+/// Precedes the URL of the HTTP API in the ready line.
+pub(super) const HTTP_API_AT: &str = "HTTP API at ";
 /// A connection limit below this is logged as a warning even if `max.connections` is not set.
 const FEW_CONNECTIONS: usize = 1000;
 
 /// Runs a broker until it receives a stop signal or fails.
 pub(super) fn run(mut arguments: ServeArguments) -> ExitCode {
-    let registry = arguments
-        .registry
-        .then(|| format!("{}=true", registry::ENABLE));
-    arguments.sources.overrides.extend(registry);
+    let flags = [
+        (arguments.registry, registry::ENABLE),
+        (arguments.http, http_api::ENABLE),
+    ];
+    let keys = flags.into_iter().filter(|(is_set, _)| *is_set);
+    arguments
+        .sources
+        .overrides
+        .extend(keys.map(|(_, key)| format!("{key}=true")));
     let arguments = &arguments;
     if arguments.ephemeral {
         return super::ephemeral::run(arguments);
@@ -115,12 +122,15 @@ fn reserve_files_for_logs(config: &mut ServerConfig) {
     };
     let is_explicit = config.values.get_set("max.connections").is_some()
         && !is_lowered(&config.values, "max.connections");
-    let for_registry = config.registry().map_or(0, |it| it.connections_max);
+    let for_apis = config
+        .registry()
+        .map_or(0, |registry| registry.connections_max)
+        + config.http_api().map_or(0, |api| api.connections_max);
     let limits = &mut config.limits;
     let half = usize::try_from(files / 2).unwrap_or(usize::MAX);
     limits.open_files_max = limits.open_files_max.min(half);
     let most = connections_beside_logs(files, limits.open_files_max)
-        .saturating_sub(for_registry)
+        .saturating_sub(for_apis)
         .max(1);
     if limits.connections_max <= most {
         return;
@@ -258,12 +268,16 @@ fn ready_line(broker: &BrokerHandle, config: &ServerConfig) -> String {
         .map(|(registry, address)| {
             format!("{REGISTRY_AT}{}, ", registry.endpoint.https.url(address))
         });
+    let api = config.http_api().zip(broker.http_api_address());
+    let api =
+        api.map(|(api, address)| format!("{HTTP_API_AT}{}, ", api.endpoint.https.url(address)));
     format!(
-        "milena {} is ready: listening on {}, {}{}data in {}",
+        "milena {} is ready: listening on {}, {}{}{}data in {}",
         env!("CARGO_PKG_VERSION"),
         listening.join(","),
         console.unwrap_or_default(),
         registry.unwrap_or_default(),
+        api.unwrap_or_default(),
         directories.join(",")
     )
 }

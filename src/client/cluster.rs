@@ -185,6 +185,15 @@ impl Cluster {
 
     /// Returns the connection to an address, creating it on first use.
     pub(crate) fn connector_to(&self, purpose: Purpose, host: &str, port: u16) -> Connector {
+        let mut connectors = self.0.connectors.borrow_mut();
+        let connector = connectors.entry((purpose, host.to_owned(), port));
+        connector
+            .or_insert_with(|| self.new_connector(host, port))
+            .clone()
+    }
+
+    /// Returns a connection that only the caller uses.
+    pub(crate) fn new_connector(&self, host: &str, port: u16) -> Connector {
         let Shared {
             context, settings, ..
         } = &*self.0;
@@ -200,14 +209,8 @@ impl Cluster {
             response_bytes_max: settings.response_bytes_max,
             ..ConnectorOptions::default()
         };
-        let mut connectors = self.0.connectors.borrow_mut();
-        let connector = connectors.entry((purpose, host.to_owned(), port));
-        let start = || {
-            let network = Arc::clone(&context.network);
-            let random = Arc::clone(&context.random);
-            Connector::start(network, host, port, options, random)
-        };
-        connector.or_insert_with(start).clone()
+        let network = Arc::clone(&context.network);
+        Connector::start(network, host, port, options, Arc::clone(&context.random))
     }
 
     /// Sends a read-only request to one broker after another until one responds or the deadline

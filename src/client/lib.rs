@@ -29,6 +29,8 @@ pub mod keys;
 pub mod lag;
 #[doc(hidden)]
 pub mod offset_reset;
+#[doc(hidden)]
+pub mod partition_reader;
 mod producer;
 mod record_fields;
 #[doc(hidden)]
@@ -160,6 +162,24 @@ impl Client {
             thread: Arc::new(ClientThread::start()?),
             network,
             issuer_network,
+            random,
+        };
+        Ok(Client { settings, context })
+    }
+
+    /// Creates a client that runs on the current thread, which must have a `LocalSet`. It resolves no
+    /// references to config providers.
+    #[doc(hidden)]
+    pub fn on_this_thread(
+        network: Arc<dyn Network>,
+        random: Random,
+        settings: &[(&str, &str)],
+    ) -> Result<Client, ClientError> {
+        let settings = Settings::new(settings);
+        let context = ClientContext {
+            thread: Arc::new(ClientThread::CURRENT),
+            network: tls::protected(Arc::clone(&network), &settings)?,
+            issuer_network: network,
             random,
         };
         Ok(Client { settings, context })

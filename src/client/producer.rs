@@ -23,10 +23,11 @@ mod transactions;
 mod verdict;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use actix::prelude::*;
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 pub use self::delivery::Delivery;
 pub use self::outcome::RecordMetadata;
@@ -95,6 +96,18 @@ impl std::fmt::Debug for Producer {
 pub struct Destination<'a> {
     topic: &'a str,
     partition: Option<i32>,
+    batch_size: Option<usize>,
+}
+
+impl Destination<'_> {
+    /// Replaces `batch.size` for a batch that this record begins.
+    #[doc(hidden)]
+    pub fn with_batch_size(self, bytes: usize) -> Self {
+        Destination {
+            batch_size: Some(bytes),
+            ..self
+        }
+    }
 }
 
 impl<'a, T: AsRef<str> + ?Sized> From<&'a T> for Destination<'a> {
@@ -102,6 +115,7 @@ impl<'a, T: AsRef<str> + ?Sized> From<&'a T> for Destination<'a> {
         Destination {
             topic: topic.as_ref(),
             partition: None,
+            batch_size: None,
         }
     }
 }
@@ -111,6 +125,7 @@ impl<'a, T: AsRef<str> + ?Sized> From<(&'a T, i32)> for Destination<'a> {
         Destination {
             topic: topic.as_ref(),
             partition: Some(partition),
+            batch_size: None,
         }
     }
 }
@@ -195,6 +210,15 @@ impl Producer {
         self.0.accumulator.settings.max_request_size
     }
 
+    /// Returns for how long a broker will still ignore requests because of a quota.
+    #[doc(hidden)]
+    pub fn throttle_time(&self) -> Duration {
+        let until = *lock(&self.0.accumulator.throttled_until);
+        until.map_or(Duration::ZERO, |until| {
+            until.saturating_duration_since(Instant::now())
+        })
+    }
+
     /// Sends a record and returns a future for its offset. A string or bytes can be passed as a
     /// record with only a value. The topic may be auto-created.
     ///
@@ -240,6 +264,7 @@ impl Producer {
             key: record.key.as_bytes(),
             value: record.value.as_bytes(),
             headers: &headers,
+            batch_size: to.batch_size,
         };
         let accumulator = &self.0.accumulator;
         let to = (to.topic, to.partition);

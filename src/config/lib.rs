@@ -16,6 +16,8 @@ mod cluster;
 #[doc(hidden)]
 pub mod console;
 mod error;
+#[doc(hidden)]
+pub mod http_api;
 mod jaas_file;
 mod java_classes;
 mod listener_values;

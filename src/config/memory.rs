@@ -31,6 +31,7 @@ const SHARES: &[(KeyName, u64)] = &[
     (key!("replica.fetch.response.max.bytes"), 64),
     (key!("milena.mirror.memory.bytes"), 16),
     (key!("milena.tables.memory.bytes"), 8),
+    (key!("milena.http.api.memory.bytes"), 4),
     (key!(RECORD), 16),
     (key!("offsets.load.buffer.size"), 128),
     (key!("transaction.state.log.load.buffer.size"), 128),

@@ -20,13 +20,13 @@ use super::log_dirs::LogDirsConfig;
 use super::memory_budget::MemoryBudget;
 use super::monitoring::{MonitoringConfig, derive_http_ports, monitoring};
 use super::notice::Notice;
-use super::registry;
 use super::sasl::{SaslConfig, sasl};
 use super::sources::{ProcessSettings, Sources, read};
 use super::validation;
 use super::values::{Place, StaticValues};
 use super::variables::Variable;
 use super::{cluster, jaas_file, java_classes, keys, tls};
+use super::{http_api, registry};
 use milena_metadata::ConfigTables;
 use milena_metadata::config_check::{CORDONED_LOG_DIRS, check_cordoned};
 use milena_security::StandardAuthorizer;
@@ -338,7 +338,7 @@ impl ServerConfig {
     }
 }
 
-/// Validates the keys of the console and of the registry, and returns the listener names of those
+/// Validates the keys of the console and of the APIs, and returns the listener names of those
 /// that serve TLS.
 fn https_names(
     values: &StaticValues,
@@ -353,6 +353,10 @@ fn https_names(
         (
             registry::TLS_NAME,
             registry::read(values, listeners)?.map(|registry| registry.endpoint.https),
+        ),
+        (
+            http_api::TLS_NAME,
+            http_api::read(values, listeners)?.map(|api| api.endpoint.https),
         ),
     ];
     let with_tls = servers

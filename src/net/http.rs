@@ -1,4 +1,4 @@
-//! An HTTP/1.1 server on hyper, for the monitoring endpoint, the web console and the schema registry.
+//! An HTTP/1.1 server on hyper, for the monitoring endpoint and the sites of a broker.
 //!
 //! [`serve`] accepts connections, reads each request completely and writes the response that the
 //! [`Site`] returns. Invariants: the request size, the time for a request and its response, and the
@@ -24,7 +24,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 pub use hyper::{Method, StatusCode, Uri, header};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use tokio::sync::{Notify, Semaphore, SemaphorePermit, mpsc};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, SemaphorePermit, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -38,7 +38,7 @@ use milena_telemetry::warnings::RateLimitedWarnings;
 
 /// The timeout for the TLS handshake, and by default for each request head.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
-/// The timeout for reading the request body, and for producing and writing the response.
+/// The timeout for producing and writing the response, and by default for reading the request body.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long remaining input is drained before closing, so that the client receives the response.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
@@ -48,8 +48,6 @@ const REQUEST_GRACE: Duration = Duration::from_millis(500);
 const EVICTION_INTERVAL: Duration = Duration::from_millis(2);
 /// The length of the kernel's queue, in which further connections wait.
 pub const BACKLOG: u32 = 1024;
-/// The limit of hyper's read and write buffers.
-const BUFFER_BYTES_MAX: usize = 128 << 10;
 /// A body up to this size is limited only by the number of connections.
 pub const SMALL_BODY_BYTES: usize = 16 << 10;
 /// While other uploads wait for memory, one that has it must send these bytes in each such interval.
@@ -66,8 +64,15 @@ pub type Response = hyper::Response<Body>;
 pub struct ServerOptions {
     pub head_bytes_max: usize,
     pub body_bytes_max: usize,
-    /// The memory for all request bodies above [`SMALL_BODY_BYTES`]. Further ones wait to be read.
-    pub body_memory_bytes: usize,
+    /// The memory for all request bodies above [`SMALL_BODY_BYTES`], with a permit for each byte. It
+    /// has at least `body_bytes_max`.
+    pub body_memory: Arc<Semaphore>,
+    /// How long a body waits for that memory.
+    pub memory_timeout: Duration,
+    /// The timeout for reading a body, including that wait.
+    pub body_timeout: Duration,
+    /// The limit of the read and write buffers of a connection. It is at least `head_bytes_max`.
+    pub buffer_bytes_max: usize,
     /// The timeout for each request head. It also closes idle connections.
     pub head_timeout: Duration,
     /// There is no limit per address, because all users behind a proxy share one.
@@ -77,6 +82,8 @@ pub struct ServerOptions {
     /// Whether a connection serves several requests. If so, a client that closes its sending side
     /// cancels its request.
     pub keep_alive: bool,
+    /// How long a shutdown waits for the requests in progress.
+    pub stop_timeout: Duration,
     pub tls: Option<Arc<TlsAcceptor>>,
 }
 
@@ -85,11 +92,15 @@ impl Default for ServerOptions {
         ServerOptions {
             head_bytes_max: 8 << 10,
             body_bytes_max: 8 << 10,
-            body_memory_bytes: 16 << 20,
+            body_memory: Arc::new(Semaphore::new(16 << 20)),
+            memory_timeout: RESPONSE_TIMEOUT,
+            body_timeout: RESPONSE_TIMEOUT,
+            buffer_bytes_max: 128 << 10,
             head_timeout: HEAD_TIMEOUT,
             connections_max: 64,
             stream_timeout: RESPONSE_TIMEOUT,
             keep_alive: false,
+            stop_timeout: Duration::ZERO,
             tls: None,
         }
     }
@@ -147,17 +158,58 @@ pub fn text(status: StatusCode, text: impl Into<String>) -> Response {
     response(status, "text/plain; charset=utf-8", body)
 }
 
+/// Returns a body that holds `memory` until the client has read it.
+pub fn charged(mut body: Vec<u8>, memory: OwnedSemaphorePermit) -> Bytes {
+    struct Charged {
+        body: Vec<u8>,
+        _memory: OwnedSemaphorePermit,
+    }
+    impl AsRef<[u8]> for Charged {
+        fn as_ref(&self) -> &[u8] {
+            &self.body
+        }
+    }
+    body.shrink_to_fit();
+    Bytes::from_owner(Charged {
+        body,
+        _memory: memory,
+    })
+}
+
+/// Why the body of a request was not read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum UnreadBody {
+    #[error("the request body exceeds {bytes_max} bytes")]
+    TooLarge { bytes_max: usize },
+    #[error("the request body did not end within {} seconds", .0.as_secs())]
+    Slow(Duration),
+    #[error("other uploads hold the memory for request bodies")]
+    NoMemory,
+}
+
+impl UnreadBody {
+    pub fn status(self) -> StatusCode {
+        match self {
+            UnreadBody::TooLarge { .. } => StatusCode::PAYLOAD_TOO_LARGE,
+            UnreadBody::Slow(_) => StatusCode::REQUEST_TIMEOUT,
+            UnreadBody::NoMemory => StatusCode::TOO_MANY_REQUESTS,
+        }
+    }
+}
+
 /// An HTTP request handler.
 pub trait Site: 'static {
+    /// Returns a response for a request whose body should not be read. It may add extensions.
+    fn reject_early(&self, _head: &mut Head, _peer: IpAddr) -> Option<Response> {
+        None
+    }
+
     /// Returns the response to a request from `peer`. For HEAD, the server omits the body.
     fn respond(&self, request: Request, peer: IpAddr) -> LocalBoxFuture<'_, Response>;
 
-    /// Returns the response to a request whose body exceeds `bytes_max`.
-    fn too_large(&self, bytes_max: usize) -> Response {
-        text(
-            StatusCode::PAYLOAD_TOO_LARGE,
-            format!("the request body exceeds {bytes_max} bytes\n"),
-        )
+    /// Returns the response to a request whose body was not read.
+    fn reject_body(&self, reason: UnreadBody) -> Response {
+        text(reason.status(), format!("{reason}\n"))
     }
 }
 
@@ -168,17 +220,22 @@ pub async fn serve(
     options: ServerOptions,
     shutdown: Shutdown,
 ) {
+    let stop_timeout = options.stop_timeout;
     let server = Rc::new(Server {
         site,
-        body_memory: Semaphore::new(options.body_memory_bytes.max(options.body_bytes_max)),
         options,
         eviction: Notify::new(),
+        shutdown: shutdown.clone(),
     });
     let mut connections = JoinSet::new();
     tokio::select! {
         biased;
         () = shutdown.begun() => {}
         never = server.accept(listener, &mut connections) => match never {},
+    }
+    if !stop_timeout.is_zero() {
+        let finished = async { while connections.join_next().await.is_some() {} };
+        let _ = timeout(stop_timeout, finished).await;
     }
     connections.shutdown().await;
 }
@@ -187,9 +244,9 @@ pub async fn serve(
 struct Server {
     site: Rc<dyn Site>,
     options: ServerOptions,
-    body_memory: Semaphore,
     /// Asks one connection to close, the oldest first.
     eviction: Notify,
+    shutdown: Shutdown,
 }
 
 impl Server {
@@ -243,13 +300,23 @@ impl Server {
         let extensions = &extensions;
         let deadline = &Cell::new(Instant::now() + RESPONSE_TIMEOUT);
         let has_request = &Cell::new(false);
-        let service = service_fn(move |mut request: hyper::Request<Incoming>| async move {
+        let service = service_fn(move |request: hyper::Request<Incoming>| async move {
             has_request.set(true);
+            deadline.set(Instant::now() + options.body_timeout + RESPONSE_TIMEOUT);
+            let (mut head, body) = request.into_parts();
+            head.extensions.extend(extensions.clone());
+            if let Some(response) = self.site.reject_early(&mut head, peer) {
+                return Ok(response);
+            }
+            let body = timeout(options.body_timeout, self.read_body(body)).await;
             deadline.set(Instant::now() + RESPONSE_TIMEOUT);
-            request.extensions_mut().extend(extensions.clone());
-            let response = match self.read_body(request).await? {
-                Some((request, _memory)) => self.site.respond(request, peer).await,
-                None => self.site.too_large(options.body_bytes_max),
+            let response = match body.unwrap_or(Ok(Err(UnreadBody::Slow(options.body_timeout))))? {
+                Ok((body, _memory)) => {
+                    self.site
+                        .respond(Request::from_parts(head, body), peer)
+                        .await
+                }
+                Err(reason) => self.site.reject_body(reason),
             };
             if matches!(response.body(), Body::Stream(_)) {
                 deadline.set(Instant::now() + options.stream_timeout);
@@ -264,6 +331,7 @@ impl Server {
                 biased;
                 result = connection.as_mut() => return result,
                 () = self.evicted() => is_evicted = true,
+                () = self.shutdown.begun() => is_evicted = true,
             }
             // hyper would wait for the rest of the first request's head.
             if !has_request.get() {
@@ -283,18 +351,16 @@ impl Server {
         result.map_err(io::Error::other)
     }
 
-    /// Reads the body of a request, with the memory for a large one. Returns `None` if it is too
-    /// large.
+    /// Reads the body of a request, with the memory for a large one.
     async fn read_body(
         &self,
-        request: hyper::Request<Incoming>,
-    ) -> io::Result<Option<(Request, Option<SemaphorePermit<'_>>)>> {
+        mut body: Incoming,
+    ) -> io::Result<Result<(Bytes, Option<SemaphorePermit<'_>>), UnreadBody>> {
         let bytes_max = self.options.body_bytes_max;
-        let memory = &self.body_memory;
-        let (head, mut body) = request.into_parts();
+        let memory = &self.options.body_memory;
         let size = body.size_hint().exact().unwrap_or(bytes_max as u64);
         if size > bytes_max as u64 {
-            return Ok(None);
+            return Ok(Err(UnreadBody::TooLarge { bytes_max }));
         }
         let mut bytes = Vec::new();
         let mut permit = None;
@@ -304,7 +370,14 @@ impl Server {
             () = self.evicted() => return Err(io::ErrorKind::TimedOut.into()),
         };
         if !is_complete {
-            permit = memory.acquire_many(size as u32).await.ok();
+            let acquired = timeout(
+                self.options.memory_timeout,
+                memory.acquire_many(size as u32),
+            );
+            let Ok(Ok(acquired)) = acquired.await else {
+                return Ok(Err(UnreadBody::NoMemory));
+            };
+            permit = Some(acquired);
             bytes.reserve_exact((size as usize).saturating_sub(bytes.len()));
         }
         let (step, interval) = UPLOAD_RATE_MIN;
@@ -315,7 +388,10 @@ impl Server {
                 result => result??,
             };
         }
-        Ok((bytes.len() <= bytes_max).then(|| (Request::from_parts(head, bytes.into()), permit)))
+        if bytes.len() > bytes_max {
+            return Ok(Err(UnreadBody::TooLarge { bytes_max }));
+        }
+        Ok(Ok((bytes.into(), permit)))
     }
 }
 
@@ -326,7 +402,7 @@ impl ServerOptions {
             .timer(TokioTimer::new())
             .header_read_timeout(self.head_timeout)
             .max_header_size(self.head_bytes_max)
-            .max_buf_size(BUFFER_BYTES_MAX)
+            .max_buf_size(self.buffer_bytes_max)
             .keep_alive(self.keep_alive)
             .half_close(!self.keep_alive)
             .title_case_headers(true)

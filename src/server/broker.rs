@@ -584,6 +584,7 @@ impl Running {
             http: Arc::clone(&self.monitoring.address),
             console: Arc::clone(&self.sites.console.address),
             registry: Arc::clone(&self.sites.registry.address),
+            http_api: Arc::clone(&self.sites.api.address),
             context: Arc::new(context),
             in_process: Arc::new(in_process),
             tables: config.tables(),

@@ -4,6 +4,7 @@
 //! is one atomic operation. A lookup by label takes a lock, so hot paths keep a clone of the
 //! counter. Label values come from small fixed sets, never from a client.
 
+use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -26,6 +27,12 @@ use super::table_metrics::TableMetrics;
 use super::tier_metrics::TierMetrics;
 use super::topic_metrics::TopicMetrics;
 
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct HttpLabels {
+    operation: &'static str,
+    status: u16,
+}
+
 /// All metrics of a broker. Clones share their values.
 #[derive(Debug, Clone)]
 pub struct Metrics {
@@ -34,6 +41,7 @@ pub struct Metrics {
     actor_panics: Family<ReasonLabel, Counter>,
     waiting_moves: Family<ReasonLabel, Gauge>,
     certificate_expiry: Family<[(&'static str, String); 1], Gauge>,
+    http_api_requests: Family<HttpLabels, Counter>,
     /// Connection counts and traffic.
     pub connections: ConnectionMetrics,
     /// Client quota throttling.
@@ -131,6 +139,7 @@ impl Default for Metrics {
             deleted_copies_dropped: Counter::default(),
             waiting_moves: Family::default(),
             certificate_expiry: Family::default(),
+            http_api_requests: Family::default(),
             cleaner: CleanerMetrics::default(),
             replication: ReplicationMetrics::default(),
             tier,
@@ -158,6 +167,13 @@ impl Metrics {
     pub fn actor_panicked(&self, reason: &'static str) {
         let label = ReasonLabel { reason };
         self.actor_panics.get_or_create(&label).inc();
+    }
+
+    /// Counts a response of the HTTP API.
+    #[doc(hidden)]
+    pub fn count_http_api_request(&self, operation: &'static str, status: u16) {
+        let labels = HttpLabels { operation, status };
+        self.http_api_requests.get_or_create(&labels).inc();
     }
 
     /// Sets the number of a rebalance's moves that wait for this reason.
@@ -229,6 +245,11 @@ impl Metrics {
             "Time from the complete request to the complete response",
             Unit::Seconds,
             self.requests.clone(),
+        );
+        to.register(
+            "http_api_requests",
+            "Responses of the HTTP API",
+            self.http_api_requests.clone(),
         );
         to.register(
             "fetch_sessions",

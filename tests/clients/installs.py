@@ -23,6 +23,7 @@ PYTHON_PACKAGES = ["confluent-kafka==2.16.1", "kafka-python==3.0.12", "aiokafka=
 TABLE_PACKAGES = [PYTHON_PACKAGES[0], "pyiceberg[pyarrow]==0.12.0", "fastavro==1.12.1", "grpcio-tools==1.86.1", "pytz==2025.2",
                   *(f"{name}==1.5.5" for name in ("duckdb", "duckdb-extensions", "duckdb-extension-avro", "duckdb-extension-httpfs",
                                                   "duckdb-extension-iceberg"))]
+HTTP_PACKAGES = [PYTHON_PACKAGES[0], "kafka-bridge-client==0.7.1", "kafka-mcp==2.4.4", "schemathesis==4.32.5"]
 KAFKAJS = "2.2.4"
 
 # Server settings that suites need; all others keep their defaults. {data} expands to the server's DATA_DIR.
@@ -45,7 +46,7 @@ CORE = ["librdkafka", "java", "durability", "failover", "transactions"]
 FOR_CLUSTERS = ["health", "dashboard", "lag-cluster", "failover", "rolling", "membership", "controllers", "share-cluster", "share-queue", "random-requests-cluster"]
 FOR_ONE_BROKER = ["lag", "problems", "unattended", "operations", "ephemeral", "dual-stack", "recovery", "runbooks", "ask", "waits", "importing", "mirrors", "sasl", "tls", "logins", "commands", "console", "tiering",
                   "tier-stores", "cloud-identities", "tier-recovery", "hold", "healing", "slowness", "access", "console-access", "registry", "guides", "random-requests",
-                  "rollback", "undelete", "tables"]
+                  "rollback", "undelete", "tables", "http-api"]
 # Checks that assume a single broker, by suite. They are skipped on a cluster.
 CHECKS_FOR_ONE_BROKER = {
     "kcat": ["metadata of the cluster lists this broker as controller"],
@@ -129,13 +130,13 @@ def build(command, **options):
         raise RuntimeError((error.stderr + error.stdout).decode(errors="replace").strip()) from None
 
 
-def python(name: str = "python", packages: list[str] = PYTHON_PACKAGES) -> str:
+def python(name: str = "python", packages: list[str] = PYTHON_PACKAGES, base: str = sys.executable) -> str:
     """The interpreter of a virtual environment, by default the one with the Python clients."""
     home = CACHE / name
     stamp = home / ".complete"
     wanted = "\n".join(packages)
     if not stamp.exists() or stamp.read_text() != wanted:
-        quiet([sys.executable, "-m", "venv", str(home)])
+        quiet([base, "-m", "venv", str(home)])
         quiet([str(home / "bin" / "pip"), "install", "-q", "--disable-pip-version-check", *packages])
         stamp.write_text(wanted)
     return str(home / "bin" / "python")
@@ -145,6 +146,14 @@ def script(name):
     def suite():
         return [python(), str(SUITES_DIR / f"{name}.py")], {}
     return suite
+
+
+def http_api() -> tuple[list[str], dict[str, str]]:
+    needs("micromamba")
+    jars_of_kafka()
+    # kafka-mcp needs a newer Python than Debian 12 has.
+    base = stores.conda("python-3.12", "python=3.12") / "bin/python"
+    return [python("http-python", HTTP_PACKAGES, str(base)), str(SUITES_DIR / "http_api")], {"OTEL_SDK_DISABLED": "true"}
 
 
 def debian(program, package=None):
@@ -512,6 +521,7 @@ SUITES = {
     "slowness": slowness,
     "hold": script("hold"),
     "undelete": lambda: copiers("undelete"),
+    "http-api": http_api,
     "access": script("access"),
     "importing": with_jars("importing"),
     "ask": ask,

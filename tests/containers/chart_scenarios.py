@@ -53,6 +53,7 @@ REJECTED = {
     "console.url=https://ops.test": "needs console.service",
     f"{SASL},console.service=true": "console's login needs HTTPS",
     f"{SASL},registry.enabled=true": "registry's login needs HTTPS",
+    f"{SASL},httpApi.enabled=true": "API's login needs HTTPS",
     "recovery={3}": "recovery names node 3",
     "monitoring.rules=alerts.yaml": "--set-file",
 }
@@ -169,11 +170,12 @@ def values(_: ControlPlane) -> None:
 
 
 def single(api: ControlPlane) -> None:
-    with check("one node serves a group, the registry and the console"):
-        pod = install(api, "--set=nodes=1,registry.enabled=true")
+    with check("one node serves a group, the registry, the HTTP API and the console"):
+        pod = install(api, "--set=nodes=1,registry.enabled=true,httpApi.enabled=true")
         run("kcat", BOOTSTRAP, "-P", "-tletters", "-K:", stdin="dear:Milena\n")
         contains(run("kcat", BOOTSTRAP, "-Greaders", "-Xauto.offset.reset=earliest", "-c1", "letters").stdout, "Milena")
         assert fetch("http://milena.shop.svc:8081/subjects") == (200, "[]")
+        assert fetch("http://milena.shop.svc:8082/topics/letters/raw", "yours")[0] == 200
         with subprocess.Popen(["kubectl", "port-forward", "milena-0", "9555"], stdout=subprocess.DEVNULL) as forward:
             try:
                 wait_until("the console responds", lambda: fetch("http://localhost:9555")[0] == 200, seconds=30)

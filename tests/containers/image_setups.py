@@ -114,7 +114,8 @@ def commands(engine: Engine) -> None:
     def command(*arguments: str) -> str:
         return docker("run", "--rm", "--network=container:kafka", IMAGE, *arguments).stdout
 
-    write(Container(engine, "kafka", settings(node_id=7, milena_registry_enable="true")).start("serve").ready())
+    write(Container(engine, "kafka", settings(node_id=7, milena_registry_enable="true")).start("serve", "--http").ready())
+    wait_until("the HTTP API is served", lambda: "letters" in read_url("http://kafka:8082/topics"))
     wait_until("the registry is served", lambda: read_url("http://kafka:8081/subjects") == "[]")
     assert command("id", "-u") == "1000\n"
     assert command("topics", "--list") == "letters\n"

@@ -112,6 +112,10 @@ registry:
   # Serves the schema registry on port 8081 of the Service RELEASE.
   enabled: false
 
+httpApi:
+  # Produces and fetches records over HTTP, on port 8082 of the Service RELEASE.
+  enabled: false
+
 monitoring:
   # Adds a PodMonitor for the Prometheus Operator.
   podMonitor: false

@@ -18,6 +18,7 @@ use std::time::Duration;
 use self::limits::{apply_response_limit, bytes_awaited, is_due};
 use self::reader::{FetchReader, PartitionRead};
 use super::partition_queries::Target;
+use crate::connection::IN_PROCESS;
 use crate::errors::session_code;
 use crate::fetch_session::{FetchContext, FetchParams, PartitionKey, SessionRequest};
 use crate::gateway::Gateway;
@@ -31,7 +32,7 @@ use milena_net::Reply;
 use milena_wire::model::{BrokerId, ErrorCode, Moment};
 use milena_wire::protocol::ELEMENT_BYTES;
 use milena_wire::protocol::RequestHead;
-use milena_wire::protocol::fetch::FetchRequest;
+use milena_wire::protocol::fetch::{FetchRequest, WITHOUT_RECORDS};
 
 /// The first version that names topics by id.
 const TOPIC_IDS_FROM: i16 = 13;
@@ -190,7 +191,10 @@ async fn fetch(
         Box::pin(cold::load(&reader, &mut found, session.watch.as_ref())).await;
     }
     reader.mask_stale_high_watermark(&mut found);
-    if reader.replica.is_none() && context.throttle_if_overdrawn(gateway.data.clock) {
+    let only_waits =
+        request.max_bytes == WITHOUT_RECORDS && &*context.connection.listener == IN_PROCESS;
+    if reader.replica.is_none() && (context.throttle_if_overdrawn(gateway.data.clock) || only_waits)
+    {
         found.iter_mut().for_each(|found| found.plan = None);
     }
     // Applied in session order, which rotates so that no partition is starved.

@@ -8,7 +8,7 @@
 
 pub(crate) mod producer_admission;
 mod rejections;
-mod schema_ids;
+pub mod schema_ids;
 mod validation;
 
 use std::rc::Rc;

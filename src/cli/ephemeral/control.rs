@@ -255,7 +255,7 @@ impl Control {
     }
 }
 
-/// Adds the first console and the first registry that these nodes serve.
+/// Adds the first console, registry and HTTP API that these nodes serve.
 fn with_urls(
     mut object: Value,
     cluster: &EmbeddedCluster,
@@ -263,6 +263,9 @@ fn with_urls(
 ) -> Value {
     if let Some(url) = ids.clone().find_map(|id| cluster.console_url(id)) {
         object["console_url"] = url.into();
+    }
+    if let Some(url) = ids.clone().find_map(|id| cluster.http_api_url(id)) {
+        object["http_api_url"] = url.into();
     }
     if let Some(url) = ids.find_map(|id| cluster.registry_url(id)) {
         object["registry_url"] = url.into();

@@ -9,9 +9,7 @@ use super::call::{ByTopic, Call, Intent};
 use super::operations::{JsonRequest, invalid_response};
 use super::{Admin, Each, offsets};
 use crate::cluster::{ClusterHandle, Topics, metadata_request};
-use crate::settings::Settings;
-use crate::thread::ClientThread;
-use crate::{ClientContext, ClientError, OffsetAndMetadata, tls};
+use crate::{Client, ClientError, OffsetAndMetadata};
 use milena_net::Network;
 use milena_net::connector::Random;
 use milena_wire::message;
@@ -35,15 +33,9 @@ impl Admin {
         settings: &[(&str, &str)],
         response_bytes_max: usize,
     ) -> Result<(Admin, Arc<dyn Network>), ClientError> {
-        let settings = Settings::new(settings);
+        let Client { settings, context } = Client::on_this_thread(network, random, settings)?;
         let mut common = settings.common()?;
         common.response_bytes_max = response_bytes_max;
-        let context = ClientContext {
-            thread: Arc::new(ClientThread::CURRENT),
-            network: tls::protected(Arc::clone(&network), &settings)?,
-            issuer_network: network,
-            random,
-        };
         let network = match context.logging_in(&common) {
             Some(network) => network,
             None => Arc::clone(&context.network),

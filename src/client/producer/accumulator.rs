@@ -73,6 +73,8 @@ pub(super) struct Accumulator {
     next_slot: AtomicUsize,
     random: AtomicU64,
     failures: Arc<Mutex<Failures>>,
+    /// The end of the longest throttle that a broker has announced.
+    pub(super) throttled_until: Mutex<Option<Instant>>,
 }
 
 impl Accumulator {
@@ -94,6 +96,7 @@ impl Accumulator {
             next_slot: AtomicUsize::new(0),
             random: AtomicU64::new(random),
             failures: Arc::default(),
+            throttled_until: Mutex::default(),
         }
     }
 
@@ -299,11 +302,12 @@ impl Accumulator {
         if should_switch() {
             return Err(Unplaced::SwitchPartition);
         }
-        let reserved = bytes.max(self.settings.batch_size);
+        let batch_size = record.batch_size.unwrap_or(self.settings.batch_size);
+        let reserved = bytes.max(batch_size);
         if !self.reserve_memory(reserved, has_memory) {
             return Err(Unplaced::BufferFull);
         }
-        let mut batch = self.open(partition, reserved);
+        let mut batch = self.open(partition, batch_size, reserved);
         let ticket = batch.append(record, callback);
         *open = Some(batch);
         let too_many = || ClientError::Invalid("a batch has too many records".to_owned());
@@ -312,8 +316,8 @@ impl Accumulator {
             .ok_or_else(|| Unplaced::Never(too_many()))
     }
 
-    /// Opens a batch with `reserved` bytes of capacity.
-    fn open(&self, partition: &Arc<Partition>, reserved: usize) -> OpenBatch {
+    /// Opens a batch with `reserved` bytes of capacity. Only its first record may exceed `batch_size`.
+    fn open(&self, partition: &Arc<Partition>, batch_size: usize, reserved: usize) -> OpenBatch {
         let settings = &self.settings;
         let mut builder = BatchBuilder::with_capacity(reserved).codec(settings.codec);
         if let Some(level) = settings.level {
@@ -332,7 +336,7 @@ impl Accumulator {
             expires,
         });
         let outcome = Outcome::new(Arc::clone(&partition.topic), partition.index);
-        OpenBatch::new(number, (builder, reserved), expires, outcome)
+        OpenBatch::new(number, (builder, batch_size), reserved, expires, outcome)
     }
 
     fn number(&self) -> u64 {

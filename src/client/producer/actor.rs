@@ -405,9 +405,13 @@ impl ProducerActor {
             let topics = keys.iter().map(|key| Arc::clone(&key.partition.topic));
             self.metadata.want(topics.collect_tree());
         }
+        let throttled = |time| {
+            let mut until = lock(&self.accumulator.throttled_until);
+            *until = (*until).max(Some(Instant::now() + time));
+        };
         let responses = self
             .cluster
-            .update_view(|view| responses::read(keys, response, view));
+            .update_view(|view| responses::read(keys, response, view, throttled));
         self.sender
             .handle_response(broker, responses, Instant::now());
     }

@@ -26,6 +26,8 @@ pub(super) struct Fields<'a> {
     pub(super) key: Option<&'a [u8]>,
     pub(super) value: Option<&'a [u8]>,
     pub(super) headers: &'a [(&'a [u8], Option<&'a [u8]>)],
+    /// Replaces `batch.size` if the record begins a batch.
+    pub(super) batch_size: Option<usize>,
 }
 
 /// An upper bound on a record's overhead: seven varints of at most ten bytes each.
@@ -80,6 +82,7 @@ impl OpenBatch {
     pub(super) fn new(
         number: u64,
         (builder, bytes_max): (BatchBuilder, usize),
+        reserved: usize,
         expires: Instant,
         outcome: Outcome,
     ) -> OpenBatch {
@@ -91,7 +94,7 @@ impl OpenBatch {
             completion: Completion {
                 outcome: Arc::new(outcome),
                 callbacks: Vec::new(),
-                reserved: bytes_max,
+                reserved,
             },
         }
     }
@@ -108,6 +111,7 @@ impl OpenBatch {
             key,
             value,
             headers,
+            ..
         } = *record;
         let fits = self
             .builder

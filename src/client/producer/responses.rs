@@ -1,6 +1,7 @@
 //! Builds the topic list of a Produce request, and splits its response into one result per batch.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 
@@ -42,11 +43,13 @@ pub(super) fn by_topic(
     (topics, have_ids)
 }
 
-/// Returns the result of each batch, and applies the response's leader hints to `view`.
+/// Returns the result of each batch, and applies the response's leader hints to `view`. `throttled`
+/// gets the throttle time, if the response has one.
 pub(super) fn read(
     keys: Vec<BatchKey>,
     response: Result<EncodedResponse, CallError>,
     view: &mut ClusterView,
+    throttled: impl FnOnce(Duration),
 ) -> Vec<(BatchKey, AttemptResult)> {
     let all = |keys: Vec<BatchKey>, response: AttemptResult| {
         keys.into_iter()
@@ -68,7 +71,12 @@ pub(super) fn read(
         }
     };
     match response {
-        Ok(response) => by_batch(keys, response, view),
+        Ok(response) => {
+            if let Ok(time @ 1..) = u64::try_from(response.throttle_time_ms) {
+                throttled(Duration::from_millis(time));
+            }
+            by_batch(keys, response, view)
+        }
         Err(response) => all(keys, response),
     }
 }

@@ -64,7 +64,15 @@ impl ServerConfig {
         registry::read(&self.values, &self.listeners).ok().flatten()
     }
 
-    /// Returns the TLS settings of the console or of the registry. Clients are asked for a
+    /// Returns the settings of the HTTP API, if this node serves it.
+    #[doc(hidden)]
+    pub fn http_api(&self) -> Option<crate::http_api::HttpApiConfig> {
+        crate::http_api::read(&self.values, &self.listeners)
+            .ok()
+            .flatten()
+    }
+
+    /// Returns the TLS settings of the console or of an API. Clients are asked for a
     /// certificate only by the prefixed key.
     #[doc(hidden)]
     pub fn https_settings(&self, name: &str) -> Result<TlsSettings, TlsError> {

@@ -218,7 +218,7 @@ async fn a_stalled_upload_loses_its_memory_to_a_waiting_one() {
     const BYTES: usize = 4 * SMALL_BODY_BYTES;
     let options = ServerOptions {
         body_bytes_max: BYTES,
-        body_memory_bytes: BYTES + 1,
+        body_memory: Arc::new(Semaphore::new(BYTES + 1)),
         ..ServerOptions::default()
     };
     with_options(options, async |address| {

@@ -1,12 +1,14 @@
 //! Encodes JSON as a key or value with a subject's schema.
 
-use super::{Client, PayloadError, Result, Transport};
+use super::{Client, PayloadError, Result, SchemaType, Transport};
 use crate::codec::Codec;
 use crate::error::Code;
 use milena_wire::record::schema_id::SchemaId;
 
 pub struct Encoder {
-    id: i32,
+    pub id: i32,
+    pub version: Option<i32>,
+    pub kind: SchemaType,
     codec: Codec,
     message: Option<String>,
 }
@@ -36,6 +38,8 @@ impl<T: Transport> Client<T> {
             id: schema
                 .id
                 .ok_or_else(|| Code::SchemaNotFound.because("The registry sent no schema id."))?,
+            version: schema.version,
+            kind: schema.kind(),
             codec: self.resolve(&owner, schema).await?.compile()?,
             message: message.map(str::to_owned),
         })
@@ -43,6 +47,11 @@ impl<T: Transport> Client<T> {
 }
 
 impl Encoder {
+    /// Returns its approximate memory.
+    pub fn bytes(&self) -> usize {
+        self.codec.bytes()
+    }
+
     /// Returns why some deserializers would misread its records, if they would.
     pub fn warning(&self) -> Option<String> {
         self.codec.ambiguity(self.message.as_deref())

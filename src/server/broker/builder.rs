@@ -112,6 +112,14 @@ impl BrokerBuilder {
             .set("milena.registry.listener", address)
     }
 
+    /// Serves the HTTP API, which produces and fetches records, at `host:port`.
+    /// [`BrokerHandle::http_api_address`] returns the bound address. It needs the Cargo feature `http-api`.
+    #[cfg(feature = "http-api")]
+    pub fn http_api(self, address: impl std::fmt::Display) -> Self {
+        self.set("milena.http.api.enable", true)
+            .set("milena.http.api.listener", address)
+    }
+
     /// Sets the number of partitions of topics that are created without one (`num.partitions`).
     pub fn default_partitions(self, partitions: u32) -> Self {
         self.set("num.partitions", partitions)

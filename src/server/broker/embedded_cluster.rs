@@ -83,7 +83,7 @@ impl std::fmt::Debug for Member {
 struct Ports {
     clients: ReservedPort,
     controllers: ReservedPort,
-    /// Those of the web console and the schema registry, with their keys.
+    /// Those of the web console and the APIs, with their keys.
     http: Vec<(&'static str, ReservedPort)>,
 }
 
@@ -92,6 +92,7 @@ impl Ports {
         let http = [
             EmbeddedCluster::CONSOLE_ON_FREE_PORT,
             EmbeddedCluster::REGISTRY_ON_FREE_PORT,
+            EmbeddedCluster::HTTP_API_ON_FREE_PORT,
         ]
         .into_iter()
         .filter(|free| settings.iter().rfind(|(key, _)| *key == free.0) == Some(free))
@@ -126,6 +127,9 @@ impl EmbeddedCluster {
     /// The same for the schema registry, if it is enabled.
     #[doc(hidden)]
     pub const REGISTRY_ON_FREE_PORT: (&str, &str) = ("milena.registry.listener", "127.0.0.1:0");
+    /// The same for the HTTP API.
+    #[doc(hidden)]
+    pub const HTTP_API_ON_FREE_PORT: (&str, &str) = ("milena.http.api.listener", "127.0.0.1:0");
 
     /// Starts `brokers` brokers with these `server.properties` settings, and returns once all of
     /// them serve requests and list each other. `environment` is called once per broker, for
@@ -282,6 +286,13 @@ impl EmbeddedCluster {
                 .https
                 .url(self.broker(id)?.registry_address()?),
         )
+    }
+
+    /// Returns the URL of a running broker's HTTP API, if it serves one.
+    #[doc(hidden)]
+    pub fn http_api_url(&self, id: i32) -> Option<String> {
+        let api = self.members[self.index_of(id)?].config.http_api()?;
+        Some(api.endpoint.https.url(self.broker(id)?.http_api_address()?))
     }
 
     /// Returns the running brokers.

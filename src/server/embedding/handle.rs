@@ -34,6 +34,7 @@ pub struct BrokerHandle {
     pub(crate) http: Arc<OnceLock<SocketAddr>>,
     pub(crate) console: Arc<OnceLock<SocketAddr>>,
     pub(crate) registry: Arc<OnceLock<SocketAddr>>,
+    pub(crate) http_api: Arc<OnceLock<SocketAddr>>,
     pub(crate) context: Arc<PartitionContext>,
     pub(crate) in_process: Arc<InProcess>,
     pub(crate) tables: ConfigTables,
@@ -73,6 +74,11 @@ impl BrokerHandle {
     /// Returns the address of the schema registry (`milena.registry.listener`), if it is open.
     pub fn registry_address(&self) -> Option<SocketAddr> {
         self.registry.get().copied()
+    }
+
+    /// Returns the address of the HTTP API for records (`milena.http.api.listener`), if it is open.
+    pub fn http_api_address(&self) -> Option<SocketAddr> {
+        self.http_api.get().copied()
     }
 
     /// Returns the cluster id.

@@ -151,6 +151,20 @@ pub(super) const KEYS: &[ConfigKey] = &[
     string("milena.http.listener", "127.0.0.1:9404")
         .doc("The `host:port` of the HTTP endpoint for metrics (`/metrics`), health checks (`/health/live`, `/health/ready`) and Burrow's lag routes (`/v3/kafka`); empty disables it. The endpoint has no authentication. By default its port is that of the first listener plus 312. If the port cannot be bound, the broker logs that, keeps running and retries. An embedded broker opens the endpoint only if this key is set.")
         .deviates(MILENA_SPECIFIC),
+    boolean("milena.http.api.enable", "false")
+        .doc("Whether this broker serves the HTTP API, which produces and fetches records.")
+        .deviates(MILENA_SPECIFIC),
+    string("milena.http.api.listener", "127.0.0.1:8082")
+        .doc("The `host:port` of the HTTP API. If a listener uses SASL or requires client certificates, the API requires a login; otherwise every caller acts as `User:ANONYMOUS`. If the port cannot be bound, the broker logs that, keeps running and retries.")
+        .deviates(MILENA_SPECIFIC),
+    string("milena.http.api.https", "off")
+        .one_of(&["off", "on", "proxy"])
+        .doc("How callers reach the HTTP API: `off` is plain HTTP, `on` is TLS with the `ssl.*` keys (`listener.name.http.ssl.*` takes precedence), and `proxy` is plain HTTP behind a proxy that terminates TLS. An API that requires a login accepts `off` only on a loopback address.")
+        .deviates(MILENA_SPECIFIC),
+    long("milena.http.api.memory.bytes", "1073741824")
+        .at_least(16 << 20)
+        .doc("The memory for the connections, requests and responses of the HTTP API. The limits on a request and on the number of connections follow from it.")
+        .deviates(MILENA_SPECIFIC),
     string("milena.console", "on")
         .one_of(&["on", "read-only", "off"])
         .doc("Whether the web console is served, and whether it can change anything.")
@@ -159,7 +173,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .doc("The `host:port` of the web console; empty disables it. By default its port is that of the first listener plus 463. If a listener uses SASL, the console requires a login; otherwise everybody who can reach it acts as `User:ANONYMOUS`. If the port cannot be bound, the broker logs that, keeps running and retries. An embedded broker serves the console only if this key is set.")
         .deviates(MILENA_SPECIFIC),
     list("milena.console.hosts", "")
-        .doc("The host names under which the web console may be opened, in addition to `localhost` and IP addresses. Other names are rejected, which prevents DNS rebinding. The list also applies to a schema registry on a loopback address without logins and HTTPS.")
+        .doc("The host names under which the web console may be opened, in addition to `localhost` and IP addresses. Other names are rejected, which prevents DNS rebinding. The list also applies to the schema registry and the HTTP API on a loopback address without logins and HTTPS.")
         .deviates(MILENA_SPECIFIC),
     string("milena.console.https", "off")
         .one_of(&["off", "on", "proxy"])

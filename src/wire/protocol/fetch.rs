@@ -20,6 +20,10 @@ pub use response_encoder::{
     AbortedTransaction, EpochEndOffset, FetchEncoder, PartitionHead, SnapshotId,
 };
 
+/// The `max_bytes` with which a client inside a Milena broker waits for records without receiving them.
+#[doc(hidden)]
+pub const WITHOUT_RECORDS: i32 = -1;
+
 /// The first flexible version.
 const FLEXIBLE_FROM: i16 = 12;
 /// The first version that names topics by id.

@@ -68,6 +68,8 @@
   {{- fail "the console's login needs HTTPS: set an https console.url, or tls.secret without a console.url" }}
 {{- else if and .registry.enabled .sasl.secret (not .tls.secret) }}
   {{- fail "the registry's login needs HTTPS: set tls.secret" }}
+{{- else if and (.httpApi).enabled .sasl.secret (not .tls.secret) }}
+  {{- fail "the HTTP API's login needs HTTPS: set tls.secret" }}
 {{- end }}
 {{- end }}
 {{- end }}

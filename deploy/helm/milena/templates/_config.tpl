@@ -55,6 +55,11 @@ milena.console.listener: {{ ternary "$(BIND)" "127.0.0.1" .Values.console.servic
 milena.console.url: {{ .Values.console.url | quote }}
 milena.registry.enable: {{ .Values.registry.enabled }}
 milena.registry.listener: $(BIND):8081
+{{- if (.Values.httpApi).enabled }}
+milena.http.api.enable: true
+milena.http.api.listener: $(BIND):8082
+milena.http.api.https: {{ ternary "on" "off" (not (empty .Values.tls.secret)) | quote }}
+{{- end }}
 {{- if .Values.racks }}
 broker.rack: $(ZONE)
 {{- end }}

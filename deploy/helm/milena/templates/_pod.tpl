@@ -71,6 +71,9 @@ containers:
       {{- if .Values.registry.enabled }}
       - {name: registry, containerPort: 8081}
       {{- end }}
+      {{- if (.Values.httpApi).enabled }}
+      - {name: http-api, containerPort: 8082}
+      {{- end }}
     env:
       - name: NODE_ID
         valueFrom: {fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}}

@@ -11,7 +11,7 @@ spec:
     matchLabels:
       {{- include "milena.selector" . | nindent 6 }}
   ingress:
-    - ports: [{port: 8081}, {port: 9092}, {port: 9094}, {port: 9404}, {port: 9555}]
+    - ports: [{port: 8081}, {port: 8082}, {port: 9092}, {port: 9094}, {port: 9404}, {port: 9555}]
     - ports: [{port: 9091}, {port: 9093}]
       from:
         - podSelector:

@@ -30,6 +30,9 @@ spec:
     {{- if .Values.registry.enabled }}
     - {name: registry, port: 8081}
     {{- end }}
+    {{- if (.Values.httpApi).enabled }}
+    - {name: http-api, port: 8082}
+    {{- end }}
 {{- if .Values.console.service }}
 ---
 apiVersion: v1

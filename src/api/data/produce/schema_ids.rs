@@ -12,7 +12,9 @@ use milena_metadata::TopicSettings;
 use milena_metadata::topic_settings::{SchemaValidation, SubjectStrategy};
 use milena_wire::CollectTree as _;
 use milena_wire::record::schema_id::{Part, SchemaId};
-use milena_wire::record::{InvalidBatch, RecordError, Scratch, ValidBatch, records};
+use milena_wire::record::{
+    InvalidBatch, ProducerRecord, RecordError, Scratch, ValidBatch, records,
+};
 
 /// The number of different ids in a batch, and the number after which a slice of a request ends.
 pub(super) const IDS_MAX: usize = 1_000;
@@ -20,6 +22,8 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The ids in a batch, each with the index of its first record.
 pub(super) type Uses = BTreeMap<SchemaUse, i32>;
+/// The same without the topic.
+type Found = BTreeMap<(SchemaId, Part, SubjectStrategy), i32>;
 
 /// The schema validation of a topic.
 pub(super) struct Rules {
@@ -52,34 +56,59 @@ impl Rules {
         batch: &ValidBatch,
         scratch: &mut Scratch,
     ) -> Result<Uses, InvalidBatch> {
-        let mut found = BTreeMap::new();
+        let mut found = Found::new();
         // The validation has already limited the decompressed size.
         let mut reader = records(&batch.header, &batch.bytes, usize::MAX, scratch)?;
         while let Some(record) = reader.next()? {
-            let index = record.offset_delta;
-            for (part, rule) in self.parts {
-                let Some(data) = part
-                    .select(record.key, record.value)
-                    .filter(|_| rule.is_enabled)
-                else {
-                    continue;
-                };
-                let header = record
+            let header = |name: &str| {
+                let headers = record
                     .headers()
-                    .filter(|it| it.key == part.id_header().as_bytes())
-                    .last();
-                let (id, _) = SchemaId::split(header.and_then(|it| it.value), data).ok_or_else(|| {
-                    invalid(index, format!("the {0} has no schema id, which confluent.{0}.schema.validation requires", part.name()))
-                })?;
-                found.entry((id, part, rule.strategy)).or_insert(index);
-            }
-            if found.len() > IDS_MAX {
-                return Err(invalid(
-                    index,
-                    format!("the batch has more than {IDS_MAX} different schema ids"),
-                ));
-            }
+                    .filter(|header| header.key == name.as_bytes());
+                headers.last()?.value
+            };
+            self.add(
+                &mut found,
+                record.offset_delta,
+                (record.key, record.value),
+                header,
+            )?;
         }
+        Ok(self.uses(found))
+    }
+
+    /// Adds the ids of a record. `header` returns the last value of a header.
+    fn add<'a>(
+        &self,
+        found: &mut Found,
+        index: i32,
+        (key, value): (Option<&'a [u8]>, Option<&'a [u8]>),
+        header: impl Fn(&str) -> Option<&'a [u8]>,
+    ) -> Result<(), InvalidBatch> {
+        for (part, rule) in self.parts {
+            let Some(data) = part.select(key, value).filter(|_| rule.is_enabled) else {
+                continue;
+            };
+            let (id, _) = SchemaId::split(header(part.id_header()), data).ok_or_else(|| {
+                invalid(
+                    index,
+                    format!(
+                        "the {0} has no schema id, which confluent.{0}.schema.validation requires",
+                        part.name()
+                    ),
+                )
+            })?;
+            found.entry((id, part, rule.strategy)).or_insert(index);
+        }
+        if found.len() > IDS_MAX {
+            return Err(invalid(
+                index,
+                format!("the batch has more than {IDS_MAX} different schema ids"),
+            ));
+        }
+        Ok(())
+    }
+
+    fn uses(&self, found: Found) -> Uses {
         let complete = |((id, part, strategy), index)| {
             (
                 SchemaUse {
@@ -91,12 +120,37 @@ impl Rules {
                 index,
             )
         };
-        Ok(found.into_iter().map(complete).collect_tree())
+        found.into_iter().map(complete).collect_tree()
     }
 }
 
+/// Returns what a topic's leader would object to the schema ids of these records.
+pub async fn check_records<'a>(
+    registry: Option<&RegistryLink>,
+    (topic, settings): (&Arc<str>, &TopicSettings),
+    records: &mut dyn Iterator<Item = ProducerRecord<'a>>,
+) -> Option<Rejection> {
+    let rules = Rules::of(topic, settings)?;
+    let mut found = Found::new();
+    for (index, record) in (0..).zip(records) {
+        let header = |name: &str| {
+            record
+                .headers
+                .iter()
+                .rfind(|(key, _)| *key == name)?
+                .1
+                .as_bytes()
+        };
+        let parts = (record.key.as_bytes(), record.value.as_bytes());
+        if let Err(error) = rules.add(&mut found, index, parts, header) {
+            return Some(Rejection::Invalid(error));
+        }
+    }
+    check(registry, &[rules.uses(found)]).await.pop()?
+}
+
 /// Why a batch is not appended.
-pub(super) enum Rejection {
+pub enum Rejection {
     Invalid(InvalidBatch),
     RegistryUnavailable,
 }

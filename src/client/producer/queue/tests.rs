@@ -30,13 +30,14 @@ fn policy() -> SendPolicy {
 fn batch(number: u64, now: Instant) -> Batch {
     let outcome = Outcome::new(Arc::from("t"), 0);
     let builder = (BatchBuilder::new(), 1_000);
-    let mut open = OpenBatch::new(number, builder, now + TIMEOUT, outcome);
+    let mut open = OpenBatch::new(number, builder, 1_000, now + TIMEOUT, outcome);
     for _ in 0..2 {
         let record = Fields {
             timestamp: Timestamp(1),
             key: None,
             value: Some(&[number as u8]),
             headers: &[],
+            batch_size: None,
         };
         open.append(&record, &mut None).expect("it is small");
     }

@@ -66,6 +66,7 @@ impl Fixture {
             key: None,
             value: Some(&[0; 90]),
             headers: &[],
+            batch_size: None,
         };
         let to = ("t", Some(partition));
         drop(self.accumulator.send(to, &record, None));

@@ -23,6 +23,7 @@ pub(crate) struct OwnedRecord {
     key: Option<Vec<u8>>,
     value: Option<Vec<u8>>,
     headers: Vec<(Vec<u8>, Option<Vec<u8>>)>,
+    batch_size: Option<usize>,
 }
 
 impl OwnedRecord {
@@ -37,6 +38,7 @@ impl OwnedRecord {
             key: owned(record.key),
             value: owned(record.value),
             headers: headers.collect(),
+            batch_size: record.batch_size,
         }
     }
 
@@ -51,6 +53,7 @@ impl OwnedRecord {
             key: self.key.as_deref(),
             value: self.value.as_deref(),
             headers: &headers,
+            batch_size: self.batch_size,
         })
     }
 }

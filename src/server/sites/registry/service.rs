@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{Mutex, Semaphore};
 use tokio::time::Instant;
 
 use self::exchange::{Exchange, Outcome};
@@ -29,7 +29,7 @@ use milena_config::ServerConfig;
 use milena_config::registry::RegistryConfig;
 use milena_net::LocalBoxFuture;
 use milena_net::http::header::{HeaderValue, WWW_AUTHENTICATE};
-use milena_net::http::{self, Body, SMALL_BODY_BYTES, ServerOptions, Site, StatusCode};
+use milena_net::http::{self, Body, SMALL_BODY_BYTES, ServerOptions, Site, StatusCode, UnreadBody};
 use milena_registry::{Action, ApiError, Code, Environment, Request};
 use milena_security::acl::{AclOperation, CLUSTER_NAME, ResourceType};
 use milena_security::identity::Identity;
@@ -53,7 +53,7 @@ pub(in crate::sites) fn start(
     let options = ServerOptions {
         head_bytes_max: HEAD_BYTES_MAX,
         body_bytes_max: BODY_BYTES_MAX,
-        body_memory_bytes: config.buffer_bytes,
+        body_memory: Arc::new(Semaphore::new(config.buffer_bytes)),
         head_timeout: Duration::from_secs(30),
         connections_max: config.connections_max,
         keep_alive: true,
@@ -174,27 +174,15 @@ impl Service {
     }
 
     /// Counts a large response until its client has read it.
-    fn charge(&self, mut body: String) -> Result<Bytes, ApiError> {
+    fn charge(&self, body: String) -> Result<Bytes, ApiError> {
         if body.len() <= SMALL_BODY_BYTES {
             return Ok(body.into());
         }
-        body.shrink_to_fit();
         let bytes = body.len().min(self.config.buffer_bytes) as u32;
         let permit = Arc::clone(&self.response_memory).try_acquire_many_owned(bytes);
         let message = "Other clients have yet to read large responses. Nothing was changed; repeat the request.";
-        let _permit = permit.map_err(|_| Code::TooManyRequests.because(message))?;
-        Ok(Bytes::from_owner(ChargedBody { body, _permit }))
-    }
-}
-
-struct ChargedBody {
-    body: String,
-    _permit: OwnedSemaphorePermit,
-}
-
-impl AsRef<[u8]> for ChargedBody {
-    fn as_ref(&self) -> &[u8] {
-        self.body.as_bytes()
+        let permit = permit.map_err(|_| Code::TooManyRequests.because(message))?;
+        Ok(http::charged(body.into(), permit))
     }
 }
 
@@ -228,7 +216,12 @@ impl Site for Service {
         })
     }
 
-    fn too_large(&self, bytes_max: usize) -> http::Response {
-        error_response(&Code::TooLarge.because(format!("The request exceeds {bytes_max} bytes.")))
+    fn reject_body(&self, reason: UnreadBody) -> http::Response {
+        error_response(&match reason {
+            UnreadBody::TooLarge { bytes_max } => {
+                Code::TooLarge.because(format!("The request exceeds {bytes_max} bytes."))
+            }
+            _ => unavailable(&reason.to_string()),
+        })
     }
 }

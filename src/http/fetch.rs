@@ -1,0 +1,254 @@
+//! Returns the committed records of a partition from an offset, and waits for them if there are none.
+//!
+//! A fetch reads with memory but without waiting, and waits without memory. Invariants: the next offset
+//! of a response passes no record that it lacks, and a response is empty only at the partition's end.
+
+mod page;
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use self::page::Page;
+use crate::error::{ApiError, Code, Result};
+use crate::request::{Format, MEDIA_TYPES, count, media_types, parameters};
+use crate::sessions::{Session, check_throttle};
+use crate::{Api, describe, offsets};
+use milena_client::ClientError;
+use milena_client::partition_reader::Position;
+use milena_net::http::header::ACCEPT;
+use milena_net::http::{Request, Response};
+use milena_security::acl::AclOperation;
+use milena_security::identity::Identity;
+use milena_wire::model::{ErrorCode, Offset, TopicPartition, shown};
+
+const WAIT_MAX: Duration = Duration::from_secs(30);
+/// One wait ends after this time, so that a silent leader is noticed.
+const WAIT_STEP: Duration = Duration::from_secs(5);
+/// How long a fetch tries to get records that exist. It covers the failover from a silent leader.
+const RETRY_TIME: Duration = Duration::from_secs(15);
+const RETRY_BACKOFF: Duration = Duration::from_millis(50);
+const BYTES_DEFAULT: usize = 1 << 20;
+const BYTES_MAX: usize = 16 << 20;
+
+#[derive(Clone, Copy)]
+enum Start {
+    Earliest,
+    Latest,
+    At(Offset),
+}
+
+struct Query {
+    start: Start,
+    group: Option<String>,
+    wait: Duration,
+    bytes_max: usize,
+    /// `None` is Milena's own, which can show every record.
+    format: Option<Format>,
+}
+
+impl Query {
+    fn of(request: &Request) -> Result<Query> {
+        let mut query = Query {
+            start: Start::Earliest,
+            group: None,
+            wait: Duration::ZERO,
+            bytes_max: BYTES_DEFAULT,
+            format: accepted_format(request)?,
+        };
+        for (name, text) in parameters(request) {
+            match (&*name, &*text) {
+                ("offset", "earliest") => query.start = Start::Earliest,
+                ("offset", "latest") => query.start = Start::Latest,
+                ("offset", _) => query.start = Start::At(Offset(count(&name, &text)?)),
+                ("group", _) => query.group = Some(text.into_owned()),
+                ("timeout", _) => {
+                    query.wait = Duration::from_millis(count(&name, &text)?).min(WAIT_MAX)
+                }
+                ("max_bytes", _) => query.bytes_max = count(&name, &text)?,
+                _ => {
+                    let message = format!(
+                        "the parameter {} is unknown; the parameters are offset, group, timeout and max_bytes",
+                        shown(name).up_to(60)
+                    );
+                    return Err(Code::BadRequest.because(message));
+                }
+            }
+        }
+        Ok(query)
+    }
+}
+
+fn accepted_format(request: &Request) -> Result<Option<Format>> {
+    let accepted = || media_types(request, ACCEPT);
+    let format = accepted().find_map(Format::of_media_type);
+    let is_general =
+        |media_type| matches!(media_type, "*/*" | "application/*" | "application/json");
+    if format.is_none() && accepted().next().is_some() && !accepted().any(is_general) {
+        return Err(Code::NotAcceptable.because(format!(
+            "Accept must have application/json or {MEDIA_TYPES}"
+        )));
+    }
+    Ok(format)
+}
+
+struct Fetch<'a> {
+    api: &'a Api,
+    session: Rc<Session>,
+    partition: TopicPartition,
+    query: Query,
+    /// The memory for one read, whose first batch can exceed `max_bytes`.
+    read_bytes: usize,
+}
+
+pub(crate) async fn handle(
+    api: &Api,
+    caller: &Identity,
+    request: &Request,
+    name: &str,
+    index: i32,
+) -> Result<Response> {
+    let mut query = Query::of(request)?;
+    let topic = api.topic(caller, AclOperation::Read, name, index).await?;
+    let session = api.shared_session(caller)?;
+    session.note_topic(&topic);
+    let pool_bytes = api.parts.memory.reads.bytes_max;
+    query.bytes_max = query.bytes_max.clamp(1, BYTES_MAX.min(pool_bytes / 6));
+    let batch_bytes = usize::try_from(topic.settings.max_message_bytes).unwrap_or(0);
+    let fetch = Fetch {
+        api,
+        session,
+        partition: TopicPartition::new(topic.name.clone(), index),
+        read_bytes: query.bytes_max.max(batch_bytes).min(pool_bytes / 2),
+        query,
+    };
+    let began = Instant::now();
+    let offset = fetch.first_offset().await?;
+    tokio::select! {
+        biased;
+        () = api.parts.shutdown.begun() => Err(Code::Unavailable.because("the broker is stopping")),
+        response = fetch.run(offset, began) => response,
+    }
+}
+
+impl Fetch<'_> {
+    async fn first_offset(&self) -> Result<Offset> {
+        if let Some(group) = &self.query.group
+            && let Some(committed) = offsets::committed(self.api, &self.session, group)
+                .await?
+                .get(&self.partition)
+        {
+            return Ok(committed.offset);
+        }
+        let bounds = || describe::bounds(self.api, &self.session, &self.partition);
+        Ok(match self.query.start {
+            Start::Earliest => bounds().await?.0,
+            Start::Latest => bounds().await?.1,
+            Start::At(offset) => offset,
+        })
+    }
+
+    async fn run(&self, mut offset: Offset, began: Instant) -> Result<Response> {
+        let reader = &self.session.reader;
+        let wait_until = began + self.query.wait;
+        let retry_until = wait_until.max(began + RETRY_TIME);
+        let first_offset = offset;
+        let mut has_waited = false;
+        loop {
+            check_throttle(reader.throttle_time())?;
+            let position = reader
+                .locate(
+                    &self.partition,
+                    offset,
+                    retry_until.max(Instant::now() + WAIT_STEP),
+                )
+                .await?;
+            let failure = match self.read(&position).await? {
+                Err(error) if error.code() == Some(ErrorCode::OffsetOutOfRange) => {
+                    return Err(self.out_of_range(offset).await);
+                }
+                Err(error) if error.is_retriable() => error.into(),
+                Err(error) => return Err(error.into()),
+                Ok(page) => {
+                    let now = Instant::now();
+                    let is_at_end = page.next >= page.end;
+                    if page.has_records()
+                        || is_at_end && now >= wait_until
+                        || page.next > first_offset && now >= retry_until
+                    {
+                        return page.into_response(&self.api.parts.memory);
+                    }
+                    // It has passed markers or aborted records.
+                    let has_advanced = std::mem::replace(&mut offset, page.next) < page.next;
+                    drop(page);
+                    if has_advanced {
+                        has_waited = false;
+                        continue;
+                    }
+                    if is_at_end {
+                        self.wait(
+                            &position,
+                            wait_until,
+                            std::mem::replace(&mut has_waited, true),
+                        )
+                        .await?;
+                        continue;
+                    }
+                    Code::Unavailable.because("the leader has not returned the records in time; they may be in tiered storage")
+                }
+            };
+            if Instant::now() >= retry_until {
+                return Err(failure);
+            }
+            sleep(RETRY_BACKOFF).await;
+        }
+    }
+
+    /// The inner error is that of the leader.
+    async fn read(
+        &self,
+        position: &Position<'_>,
+    ) -> Result<std::result::Result<Page, ClientError>> {
+        let held = self.api.parts.memory.reads.take(self.read_bytes).await?;
+        match self
+            .session
+            .reader
+            .read(position, self.query.bytes_max as i32)
+            .await
+        {
+            Ok(read) => Page::render(self, read, held).await.map(Ok),
+            Err(error) => Ok(Err(error)),
+        }
+    }
+
+    /// `is_repeated` means that the previous wait has ended without records.
+    async fn wait(&self, position: &Position<'_>, until: Instant, is_repeated: bool) -> Result<()> {
+        let memory = &self.api.parts.memory;
+        let _waiter = memory
+            .waiters
+            .try_acquire()
+            .map_err(|_| memory.exhausted("other waiting fetches"))?;
+        let remaining = || until.saturating_duration_since(Instant::now());
+        if is_repeated {
+            sleep(RETRY_BACKOFF.min(remaining())).await;
+        }
+        // Rounded up, so that the wait does not end just before its time. The next read reports an error.
+        let time = remaining().min(WAIT_STEP) + Duration::from_millis(2);
+        let _ = self.session.reader.wait(position, time).await;
+        Ok(())
+    }
+
+    async fn out_of_range(&self, offset: Offset) -> ApiError {
+        match describe::bounds(self.api, &self.session, &self.partition).await {
+            Ok((start, end)) => Code::OutOfRange
+                .because(format!(
+                    "the offset {offset} is out of range: {} begins at {start} and ends at {end}",
+                    self.partition
+                ))
+                .with("beginning_offset", start.0)
+                .with("end_offset", end.0),
+            Err(error) => error,
+        }
+    }
+}
