@@ -1,7 +1,7 @@
 //! Returns the committed records of a partition from an offset, and waits for them if there are none.
 //!
 //! A fetch reads with memory but without waiting, and waits without memory. Invariants: the next offset
-//! of a response passes no record that it lacks, and a response is empty only at the partition's end.
+//! of a response passes no record that it lacks, and an empty response that passes nothing is at the end.
 
 mod page;
 
@@ -98,7 +98,7 @@ struct Fetch<'a> {
     session: Rc<Session>,
     partition: TopicPartition,
     query: Query,
-    /// The memory for one read, whose first batch can exceed `max_bytes`.
+    /// The memory for one read, whose first batch can exceed `max_bytes`, and grows in Base64.
     read_bytes: usize,
 }
 
@@ -120,7 +120,7 @@ pub(crate) async fn handle(
         api,
         session,
         partition: TopicPartition::new(topic.name.clone(), index),
-        read_bytes: query.bytes_max.max(batch_bytes).min(pool_bytes / 2),
+        read_bytes: query.bytes_max.max(batch_bytes / 2 * 3).min(pool_bytes / 2),
         query,
     };
     let began = Instant::now();
@@ -151,54 +151,49 @@ impl Fetch<'_> {
 
     async fn run(&self, mut offset: Offset, began: Instant) -> Result<Response> {
         let reader = &self.session.reader;
+        let memory = &self.api.parts.memory;
         let wait_until = began + self.query.wait;
         let retry_until = wait_until.max(began + RETRY_TIME);
-        let first_offset = offset;
-        let mut has_waited = false;
+        let mut waiter = None;
+        let mut waited_at = None;
         loop {
             check_throttle(reader.throttle_time())?;
-            let position = reader
-                .locate(
-                    &self.partition,
-                    offset,
-                    retry_until.max(Instant::now() + WAIT_STEP),
-                )
-                .await?;
-            let failure = match self.read(&position).await? {
+            let deadline = retry_until.max(Instant::now() + WAIT_STEP);
+            let position = reader.locate(&self.partition, offset, deadline).await?;
+            let result = self.read(&position).await?;
+            let now = Instant::now();
+            let failure = match result {
                 Err(error) if error.code() == Some(ErrorCode::OffsetOutOfRange) => {
                     return Err(self.out_of_range(offset).await);
                 }
                 Err(error) if error.is_retriable() => error.into(),
                 Err(error) => return Err(error.into()),
-                Ok(page) => {
-                    let now = Instant::now();
-                    let is_at_end = page.next >= page.end;
-                    if page.has_records()
-                        || is_at_end && now >= wait_until
-                        || page.next > first_offset && now >= retry_until
-                    {
-                        return page.into_response(&self.api.parts.memory);
-                    }
-                    // It has passed markers or aborted records.
-                    let has_advanced = std::mem::replace(&mut offset, page.next) < page.next;
-                    drop(page);
-                    if has_advanced {
-                        has_waited = false;
-                        continue;
-                    }
-                    if is_at_end {
-                        self.wait(
-                            &position,
-                            wait_until,
-                            std::mem::replace(&mut has_waited, true),
-                        )
-                        .await?;
-                        continue;
-                    }
-                    Code::Unavailable.because("the leader has not returned the records in time; they may be in tiered storage")
+                Ok(page) if page.has_records() || page.is_at_end() && now >= wait_until => {
+                    return page.into_response(memory);
                 }
+                // It has only markers or aborted records.
+                Ok(page) if page.next > offset && now >= retry_until => return page.into_response(memory),
+                Ok(page) if page.next > offset => {
+                    offset = page.next;
+                    continue;
+                }
+                Ok(page) if page.is_at_end() => {
+                    drop(page);
+                    if waiter.is_none() {
+                        waiter = Some(self.session.admit_waiter(memory)?);
+                    }
+                    // The previous wait may have ended at once, with an error.
+                    if waited_at.replace(offset) == Some(offset) {
+                        sleep(RETRY_BACKOFF.min(wait_until - now)).await;
+                    }
+                    self.wait(&position, wait_until).await;
+                    continue;
+                }
+                Ok(_) => Code::Unavailable.because(
+                    "the leader has not returned the records in time; they may be in tiered storage",
+                ),
             };
-            if Instant::now() >= retry_until {
+            if now >= retry_until {
                 return Err(failure);
             }
             sleep(RETRY_BACKOFF).await;
@@ -222,21 +217,12 @@ impl Fetch<'_> {
         }
     }
 
-    /// `is_repeated` means that the previous wait has ended without records.
-    async fn wait(&self, position: &Position<'_>, until: Instant, is_repeated: bool) -> Result<()> {
-        let memory = &self.api.parts.memory;
-        let _waiter = memory
-            .waiters
-            .try_acquire()
-            .map_err(|_| memory.exhausted("other waiting fetches"))?;
-        let remaining = || until.saturating_duration_since(Instant::now());
-        if is_repeated {
-            sleep(RETRY_BACKOFF.min(remaining())).await;
-        }
-        // Rounded up, so that the wait does not end just before its time. The next read reports an error.
-        let time = remaining().min(WAIT_STEP) + Duration::from_millis(2);
+    /// The next read reports any error.
+    async fn wait(&self, position: &Position<'_>, until: Instant) {
+        let remaining = until.saturating_duration_since(Instant::now());
+        // Rounded up, so that the wait does not end just before its time.
+        let time = remaining.min(WAIT_STEP) + Duration::from_millis(2);
         let _ = self.session.reader.wait(position, time).await;
-        Ok(())
     }
 
     async fn out_of_range(&self, offset: Offset) -> ApiError {

@@ -21,6 +21,8 @@ const KEY: &str = "milena.http.api.memory.bytes";
 const WAIT_MAX: Duration = Duration::from_secs(2);
 /// The memory of a request of the admin client.
 const QUERY_BYTES: usize = 32 << 10;
+/// The memory of a session's clients and connections.
+pub(crate) const SESSION_BYTES: usize = 96 << 10;
 
 /// The limits of one API. Clones share their pools.
 #[derive(Clone)]
@@ -34,6 +36,8 @@ pub struct Memory {
     pub(crate) reads: Pool,
     /// A permit for each fetch that may wait. The other connections remain for other requests.
     pub(crate) waiters: Arc<Semaphore>,
+    /// A permit for each session with such fetches. The other sessions remain for other callers.
+    pub(crate) waiting_sessions: Arc<Semaphore>,
     pub(crate) session_bytes: Arc<AtomicUsize>,
     pub(crate) session_bytes_max: usize,
     pub(crate) schema_bytes_max: usize,
@@ -66,6 +70,7 @@ impl Memory {
             writes: pool(share(8)),
             reads: pool(share(6)),
             waiters: Arc::new(Semaphore::new(connections_max / 2)),
+            waiting_sessions: Arc::new(Semaphore::new(share(3) / SESSION_BYTES / 2)),
             session_bytes: Arc::default(),
             session_bytes_max: share(3),
             schema_bytes_max: share(1),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::Api;
-use crate::error::{self, Code, JSON, Result};
+use crate::error::{self, ApiError, Code, JSON, Result};
 use crate::json::{Json, Parsed, invalid, unknown_field, write_number, write_string};
 use crate::sessions::Session;
 use milena_client::OffsetAndMetadata;
@@ -123,20 +123,22 @@ pub(crate) async fn commit(
             .alter_consumer_group_offsets(&group, entries.into_iter().collect())
             .await
     };
-    let results = api
-        .parts
-        .memory
-        .query(COMMIT_EXPANSION * request.body().len(), call)
-        .await?;
-    match error::of_write(results.values(), "offsets") {
-        Some(error) if error.code == Code::GroupInUse => {
-            Err(error.at("the group has members, and only they can commit"))
-        }
-        Some(error) => Err(error),
-        None => api.parts.memory.respond(
-            JSON,
-            format!("{{\"committed\":{}}}\n", results.len()).into(),
-            None,
-        ),
+    let bytes = COMMIT_EXPANSION * request.body().len();
+    let results = api.parts.memory.query(bytes, call).await.map_err(explain)?;
+    if let Some(error) = error::of_write(results.values(), "offsets") {
+        return Err(explain(error));
+    }
+    let body = format!("{{\"committed\":{}}}\n", results.len());
+    api.parts.memory.respond(JSON, body.into(), None)
+}
+
+fn explain(error: ApiError) -> ApiError {
+    match error.code {
+        Code::GroupInUse => error.at("the group has members, and only they can commit"),
+        // A coordinator that has lost its role can have stored an earlier attempt.
+        Code::Unavailable => Code::UnknownOutcome
+            .because(error.message)
+            .at("the offsets may be stored"),
+        _ => error,
     }
 }

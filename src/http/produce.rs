@@ -68,15 +68,10 @@ pub(crate) async fn handle(
     let session = api.shared_session(caller)?;
     check_throttle(session.producer.throttle_time())?;
     let gzip_size = gzip_size(request, memory.body_bytes_max)?;
-    let bytes = gzip_size.unwrap_or(request.body().len());
-    // An estimate that is too low can fail later, because a request never waits twice.
-    let count = match (envelope, gzip_size) {
-        (Envelope::Raw, _) => 1,
-        (_, Some(size)) => size / 16,
-        (_, None) => count_objects(request.body()),
-    };
-    let estimate = SPARE_BYTES + 2 * bytes + RECORD_BYTES * count.min(memory.records_max);
-    let mut held = memory.writes.take(estimate).await?;
+    let mut held = memory
+        .writes
+        .take(estimate(request, envelope, gzip_size, memory.records_max))
+        .await?;
     let plain = gzip_size
         .map(|size| gunzip(request.body(), size))
         .transpose()?;
@@ -106,6 +101,34 @@ pub(crate) async fn handle(
     }
     let deliveries = send(api, &session, &topic, &records);
     let (outcomes, held) = await_outcomes(deliveries, session, held).await?;
+    respond(api, request, envelope, &records, &outcomes, held)
+}
+
+/// Returns the memory that a request will probably need. It waits for memory only once, so with too
+/// little it can fail later.
+fn estimate(
+    request: &Request,
+    envelope: Envelope,
+    gzip_size: Option<usize>,
+    records_max: usize,
+) -> usize {
+    let count = match (envelope, gzip_size) {
+        (Envelope::Raw, _) => 1,
+        (_, Some(size)) => size / 16,
+        (_, None) => count_objects(request.body()),
+    };
+    let bytes = gzip_size.unwrap_or(request.body().len());
+    SPARE_BYTES + 2 * bytes + RECORD_BYTES * count.min(records_max)
+}
+
+fn respond(
+    api: &Api,
+    request: &Request,
+    envelope: Envelope,
+    records: &[Record<'_>],
+    outcomes: &[Outcome],
+    held: OwnedSemaphorePermit,
+) -> Result<Response> {
     let error = error::of_write(outcomes.iter(), "records");
     let status = error
         .as_ref()
@@ -122,12 +145,12 @@ pub(crate) async fn handle(
                 Body::Full("".into()),
             ));
         }
-        Envelope::V2(_) => (V2, v2::response(&records, &outcomes, error.as_ref())),
+        Envelope::V2(_) => (V2, v2::response(records, outcomes, error.as_ref())),
         Envelope::V3 => (
             JSON,
-            v3::response(&api.parts.facts.cluster_id, &records, &outcomes),
+            v3::response(&api.parts.facts.cluster_id, records, outcomes),
         ),
-        Envelope::Raw => (JSON, raw::response(&outcomes, error)?),
+        Envelope::Raw => (JSON, raw::response(outcomes, error)?),
     };
     Ok(http::response(
         status,

@@ -6,15 +6,16 @@
 use std::cell::{Cell, RefCell};
 use std::collections::{HashMap, HashSet};
 use std::hash::{Hash, Hasher};
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
 use crate::error::{ApiError, Result};
-use crate::memory::Memory;
+use crate::memory::{Memory, SESSION_BYTES};
 use crate::topics::Topic;
 use crate::{Api, Parts};
 use milena_client::partition_reader::PartitionReader;
@@ -24,9 +25,7 @@ use milena_registry::client::Client as Registry;
 use milena_security::identity::Identity;
 use milena_wire::model::TopicId;
 
-/// The memory of a session's clients and connections.
-const SESSION_BYTES: usize = 96 << 10;
-/// The memory of their state for a partition.
+/// The memory of a session's state for a partition.
 const PARTITION_BYTES: usize = 512;
 const IDLE_MAX: Duration = Duration::from_secs(600);
 /// It is shorter than `metadata.max.age.ms`.
@@ -78,9 +77,17 @@ pub(crate) struct Session {
     created: Instant,
     used: Cell<Instant>,
     topics: RefCell<HashSet<TopicId>>,
+    /// The permit that its waiting fetches share.
+    waiting: RefCell<Weak<OwnedSemaphorePermit>>,
     bytes: Cell<usize>,
     /// The memory of all sessions.
     total_bytes: Arc<AtomicUsize>,
+}
+
+/// The right of a fetch to wait.
+pub(crate) struct Waiter {
+    _of_fetch: OwnedSemaphorePermit,
+    _of_session: Rc<OwnedSemaphorePermit>,
 }
 
 impl Session {
@@ -105,6 +112,7 @@ impl Session {
             created: Instant::now(),
             used: Cell::new(Instant::now()),
             topics: RefCell::default(),
+            waiting: RefCell::default(),
             bytes: Cell::new(0),
             total_bytes: Arc::clone(&parts.memory.session_bytes),
         };
@@ -122,6 +130,20 @@ impl Session {
         if self.topics.borrow_mut().insert(topic.id) {
             self.charge(topic.partitions() * PARTITION_BYTES);
         }
+    }
+
+    pub(crate) fn admit_waiter(&self, memory: &Memory) -> Result<Waiter> {
+        let take = |permits: &Arc<Semaphore>| {
+            let permit = Arc::clone(permits).try_acquire_owned();
+            permit.map_err(|_| memory.exhausted("other waiting fetches"))
+        };
+        let shared = self.waiting.borrow().upgrade();
+        let shared = shared.map_or_else(|| take(&memory.waiting_sessions).map(Rc::new), Ok)?;
+        self.waiting.replace(Rc::downgrade(&shared));
+        Ok(Waiter {
+            _of_fetch: take(&memory.waiters)?,
+            _of_session: shared,
+        })
     }
 
     pub(crate) fn registry(&self) -> Registry<BrokerTransport> {

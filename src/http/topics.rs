@@ -21,7 +21,10 @@ const STICKY_BYTES: usize = 16 << 10;
 
 /// The topics that have been used since the metadata last changed. Resolving their settings is slow.
 #[derive(Default)]
-pub(crate) struct Topics(RefCell<(Weak<Image>, HashMap<Arc<str>, Rc<Topic>>)>);
+pub(crate) struct Topics {
+    source: RefCell<Weak<Image>>,
+    known: RefCell<HashMap<Arc<str>, Rc<Topic>>>,
+}
 
 pub(crate) struct Topic {
     pub name: Arc<str>,
@@ -90,7 +93,8 @@ impl Api {
 
     fn known_topic(&self, name: &str) -> Option<Rc<Topic>> {
         let image = self.parts.image.load();
-        let (source, known) = &mut *self.topics.0.borrow_mut();
+        let mut source = self.topics.source.borrow_mut();
+        let mut known = self.topics.known.borrow_mut();
         if source.as_ptr() != Arc::as_ptr(&image) {
             *source = Arc::downgrade(&image);
             *known = HashMap::new();

@@ -293,6 +293,8 @@ def mirrors() -> tuple[list[str], dict[str, str]]:
 
 
 def guides() -> tuple[list[str], dict[str, str]]:
+    needs("curl")
+    debian("jq")
     return [python_with_serializers(), str(SUITES_DIR / "guides.py")], {}
 
 

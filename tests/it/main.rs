@@ -30,6 +30,7 @@ mod ephemeral;
 mod groups;
 mod habits;
 mod history;
+mod http_api;
 mod idle_partitions;
 mod kill;
 mod kill_client;

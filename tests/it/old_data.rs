@@ -322,7 +322,11 @@ fn decode_records(bytes: &[u8]) -> Vec<Record> {
     found
 }
 
-async fn call<A: Answer>(broker: &BrokerHandle, version: i16, request: &impl Request) -> A {
+pub(crate) async fn call<A: Answer>(
+    broker: &BrokerHandle,
+    version: i16,
+    request: &impl Request,
+) -> A {
     let request = encode_request(0, version, None, request).expect("a request");
     let mut connection = broker.connect().expect("a connection");
     connection

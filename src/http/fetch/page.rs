@@ -26,7 +26,7 @@ pub(super) struct Page {
     /// The offset after its records, markers and aborted records.
     pub next: Offset,
     /// The last stable offset.
-    pub end: Offset,
+    end: Offset,
 }
 
 impl Page {
@@ -78,6 +78,10 @@ impl Page {
         }
         page.next = records.position();
         Ok(page)
+    }
+
+    pub(super) fn is_at_end(&self) -> bool {
+        self.next >= self.end
     }
 
     pub(super) fn has_records(&self) -> bool {
@@ -150,6 +154,11 @@ fn unacceptable(part: Part, reason: &str) -> ApiError {
     Code::NotAcceptable.because(format!("its {part} does not have the format that Accept names: {reason}; application/json shows every record"))
 }
 
+/// JSON needs six bytes for each of these.
+fn is_binary(byte: &u8) -> bool {
+    *byte < b' ' && !byte.is_ascii_whitespace()
+}
+
 /// Milena's own format is a string for text, and otherwise `{"base64": "…"}`, as in its exports.
 fn write_plain(
     out: &mut Vec<u8>,
@@ -169,7 +178,7 @@ fn write_plain(
             out.extend(bytes);
         }
         None | Some(Format::Schema(_)) => match str::from_utf8(bytes) {
-            Ok(text) if !bytes.contains(&0) => write_string(out, text),
+            Ok(text) if !bytes.iter().any(is_binary) => write_string(out, text),
             _ => {
                 out.extend(b"{\"base64\":");
                 write_base64(out, bytes);

@@ -250,3 +250,30 @@ async fn a_stalled_upload_loses_its_memory_to_a_waiting_one() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn a_body_without_memory_or_without_an_end_gets_a_status() {
+    let timeout = Duration::from_millis(10);
+    let large = "x".repeat(2 * SMALL_BODY_BYTES);
+    for (memory_timeout, body_timeout, sent, status) in [
+        (timeout, RESPONSE_TIMEOUT, &*large, " 429 "),
+        (RESPONSE_TIMEOUT, timeout, "x", " 408 "),
+    ] {
+        let options = ServerOptions {
+            body_bytes_max: large.len(),
+            body_memory: Arc::new(Semaphore::new(0)),
+            memory_timeout,
+            body_timeout,
+            ..ServerOptions::default()
+        };
+        let request = format!(
+            "POST / HTTP/1.1\r\nContent-Length: {}\r\n\r\n{sent}",
+            large.len()
+        );
+        let response = with_options(options, async |address| {
+            fetch(address, request.as_bytes()).await
+        })
+        .await;
+        assert!(response.contains(status), "{response}");
+    }
+}

@@ -17,11 +17,12 @@ PAGES = [
     ("docs/getting-started.md", None, ["coffee", "hello from Python"]),
     ("docs/guides/repairing-records.md", None, ["1\t2\t3\t-4.50"]),
     ("docs/guides/schema-registry.md", "## Moving in", ["{'to': 'Milena'}", '{"to":"Max"}']),
+    ("docs/guides/http-api.md", None, ['"key":"prague"', 'dear Milena\n{"from": "Franz"}\n{"from":"Milena"}\n[1,2]']),
     ("docs/guides/share-groups.md", None, ["workers", "print the invoice", "Sent 1 letter back to jobs."]),
     ("docs/guides/streams-groups.md", None, []),
 ]
 # The suite has started the broker, and has the packages.
-SETUP = re.compile(r"cargo |pip |export PATH|milena( --registry.*)?$")
+SETUP = re.compile(r"cargo |pip |export PATH|milena( --registry.*| --http)?$")
 
 
 def blocks(page: str, end: str | None) -> list[tuple[str, str]]:
@@ -32,6 +33,7 @@ def blocks(page: str, end: str | None) -> list[tuple[str, str]]:
 
 def run(language: str, code: str) -> str:
     code = code.replace("localhost:9092", node.bootstrap).replace("localhost:8081", f"127.0.0.1:{registry_port}")
+    code = code.replace("localhost:8082", f"127.0.0.1:{api_port}")
     if language == "sh":
         lines = [line + " --timeout-ms 1s" * ("share-consume" in line) for line in code.splitlines() if not SETUP.match(line)]
         command = ["bash", "-euo", "pipefail", "-c", "\n".join(lines)]
@@ -43,8 +45,9 @@ def run(language: str, code: str) -> str:
 
 
 (HERE / "milena").symlink_to(harness.milena_binary())
-registry_port = harness.free_port()
-node = harness.Milena(HERE / "broker", ["milena.registry.enable=true", f"milena.registry.listener=127.0.0.1:{registry_port}"])
+registry_port, api_port = harness.free_port(), harness.free_port()
+node = harness.Milena(HERE / "broker", ["milena.registry.enable=true", f"milena.registry.listener=127.0.0.1:{registry_port}",
+                                        "milena.http.api.enable=true", f"milena.http.api.listener=127.0.0.1:{api_port}"])
 node.start()
 environment = {**os.environ, "PATH": f"{HERE}:{os.environ['PATH']}", "MILENA_BOOTSTRAP_SERVER": node.bootstrap}
 try:

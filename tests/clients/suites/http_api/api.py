@@ -82,8 +82,16 @@ class Node(harness.Milena):
 
 def stored(bootstrap: str, topic: str) -> list[Message]:
     """Return a topic's records as librdkafka reads them, by partition and offset."""
-    consumer = Consumer({"bootstrap.servers": bootstrap, "group.id": "unused", "enable.auto.commit": False, "enable.partition.eof": True,
-                         "fetch.wait.max.ms": 10, "log_level": 0})
+    consumer = Consumer(
+        {
+            "bootstrap.servers": bootstrap,
+            "group.id": "unused",
+            "enable.auto.commit": False,
+            "enable.partition.eof": True,
+            "fetch.wait.max.ms": 10,
+            "log_level": 0,
+        }
+    )
     with contextlib.closing(consumer):
         pending = set(consumer.list_topics(topic, 60).topics[topic].partitions)
         consumer.assign([TopicPartition(topic, index, -2) for index in pending])

@@ -71,7 +71,9 @@ def run() -> None:
         return values
 
     def await_health() -> None:
-        wait_until("the cluster is whole", lambda: harness.milena("cluster", "health", "-b", cluster.addresses, status=None).returncode == 0)
+        wait_until(
+            "the cluster is whole", lambda: harness.milena("cluster", "health", "-b", cluster.addresses, status=None).returncode == 0
+        )
 
     is_read = threading.Event()
     with ThreadPoolExecutor(10) as pool:

@@ -49,8 +49,12 @@ def run() -> None:
     with check("aborted and open transactions are hidden, and the next offset passes their markers"):
         producer = Producer({**client, "transactional.id": "ledger"})
         producer.init_transactions(60)
-        for value, end in [("lost", producer.abort_transaction), ("kept", producer.commit_transaction),
-                           ("lost", producer.abort_transaction), ("open", None)]:
+        for value, end in [
+            ("lost", producer.abort_transaction),
+            ("kept", producer.commit_transaction),
+            ("lost", producer.abort_transaction),
+            ("open", None),
+        ]:
             producer.begin_transaction()
             producer.produce("ledger", value)
             producer.flush(60)
@@ -75,7 +79,9 @@ def run() -> None:
             read += found[0]
             node.call("POST /groups/a%2Fb/offsets", {"offsets": [{"topic": "packed", "partition": 0, "offset": found[1]}]}).ok()
         equal(read, values)
-        equal(node.call("GET /groups/a%2Fb/offsets").ok(), {"offsets": [{"topic": "packed", "partition": 0, "offset": 3000, "metadata": ""}]})
+        equal(
+            node.call("GET /groups/a%2Fb/offsets").ok(), {"offsets": [{"topic": "packed", "partition": 0, "offset": 3000, "metadata": ""}]}
+        )
         consumer = Consumer({**client, "group.id": "a/b"})
         equal(consumer.committed([TopicPartition("packed", 0)], 60)[0].offset, 3000)
 
@@ -90,23 +96,23 @@ def run() -> None:
 
     with check("waiting fetches delay no write, get the next record, and cost few requests"), ThreadPoolExecutor(40) as pool:
         fetches = 'milena_request_seconds_count{api="Fetch"}'
-        connections = node.metric("milena_connections_open")
+        connections = node.metric("milena_connections ")
         before = node.metric(fetches)
         waiting = [pool.submit(page, "quiet", "offset=0&timeout=30000") for _ in range(40)]
-        wait_until("all wait", lambda: node.metric("milena_connections_open") >= connections + 35)
+        wait_until("all wait", lambda: node.metric("milena_connections ") >= connections + 35)
         node.call("POST /topics/quiet/raw", b"wake").ok()
         equal([future.result(20) for future in waiting], [(["wake"], 1)] * 40)
         true(80 <= node.metric(fetches) - before <= 200, f"{node.metric(fetches) - before} fetches")
 
     with check("a disconnect ends a wait, and so does a shutdown"), ThreadPoolExecutor() as pool:
-        connections = node.metric("milena_connections_open")
+        connections = node.metric("milena_connections ")
         callers = [socket.create_connection(("127.0.0.1", node.api_port)) for _ in range(60)]
         for caller in callers:
             caller.sendall(b"GET /topics/quiet/partitions/0/records?offset=1&timeout=30000 HTTP/1.1\r\n\r\n")
-        wait_until("all wait", lambda: node.metric("milena_connections_open") >= connections + 40)
+        wait_until("all wait", lambda: node.metric("milena_connections ") >= connections + 40)
         last = pool.submit(fetch, "quiet", "offset=1&timeout=30000")
         for caller in callers:
             caller.close()
-        wait_until("their connections are closed", lambda: node.metric("milena_connections_open") < connections, seconds=20)
+        wait_until("their connections are closed", lambda: node.metric("milena_connections ") < connections, seconds=20)
         node.stop()
         last.result().fails(50301, "stopping")

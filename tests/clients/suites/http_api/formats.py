@@ -25,23 +25,45 @@ def register(node: Node, file: str, text: str) -> None:
 
 def envelopes(node: Node, v3: str) -> None:
     with check("version 2 stores JSON, binary and text records, with headers, timestamps and tombstones"):
-        body = '\ufeff{"records": [{"key": "caf\\u00e9", "value": {"z": 12345678901234567890.10, "a": ["x y"]}}, {"key": 1, "value": null}]}'
+        body = (
+            '\ufeff{"records": [{"key": "caf\\u00e9", "value": {"z": 12345678901234567890.10, "a": ["x y"]}}, {"key": 1, "value": null}]}'
+        )
         reply = node.call("POST /topics/two", body.encode(), Content_Type=media_type("json") + "; charset=utf-8").ok()
         equal(reply["offsets"][1], {"partition": 0, "offset": 1, "error_code": None, "error": None})
         node.produce("two/partitions/0", {"key": b64(b"\0\xff"), "value": ""}, form="binary").ok()
-        node.produce("two", {"value": "a\n", "timestamp": 5, "headers": [{"key": "h", "value": b64(b"\1")}, {"key": "h"}]}, form="text").ok()
-        equal(contents(node, "two"), [('"café"'.encode(), b'{"z":12345678901234567890.10,"a":["x y"]}'), (b"1", None), (b"\0\xff", b""),
-                                      (None, b"a\n")])
+        node.produce(
+            "two", {"value": "a\n", "timestamp": 5, "headers": [{"key": "h", "value": b64(b"\1")}, {"key": "h"}]}, form="text"
+        ).ok()
+        equal(
+            contents(node, "two"),
+            [('"café"'.encode(), b'{"z":12345678901234567890.10,"a":["x y"]}'), (b"1", None), (b"\0\xff", b""), (None, b"a\n")],
+        )
         last = stored(node.bootstrap, "two")[-1]
         equal((last.timestamp()[1], last.headers()), (5, [("h", b"\1"), ("h", None)]))
         equal(node.produce("two?async=true", {"value": 1}).status, 204)
 
     with check("version 3 stores one record or several, also under Confluent Cloud's prefix"):
-        record = {"key": {"type": "STRING", "data": "k"}, "value": {"type": "JSON", "data": {"a": 1}}, "partition_id": 0,
-                  "timestamp": "2026-01-31T12:00:00.5+01:00", "headers": [{"name": "h", "value": b64(b"v")}]}
+        record = {
+            "key": {"type": "STRING", "data": "k"},
+            "value": {"type": "JSON", "data": {"a": 1}},
+            "partition_id": 0,
+            "timestamp": "2026-01-31T12:00:00.5+01:00",
+            "headers": [{"name": "h", "value": b64(b"v")}],
+        }
         reply = node.call(f"POST /kafka{v3}/three/records", record).ok()
-        equal(reply, {"error_code": 200, "cluster_id": v3.split("/")[3], "topic_name": "three", "partition_id": 0, "offset": 0,
-                      "timestamp": "2026-01-31T11:00:00.500Z", "key": {"type": "STRING", "size": 1}, "value": {"type": "JSON", "size": 7}})
+        equal(
+            reply,
+            {
+                "error_code": 200,
+                "cluster_id": v3.split("/")[3],
+                "topic_name": "three",
+                "partition_id": 0,
+                "offset": 0,
+                "timestamp": "2026-01-31T11:00:00.500Z",
+                "key": {"type": "STRING", "size": 1},
+                "value": {"type": "JSON", "size": 7},
+            },
+        )
         chunks = iter([b'{"value": {"type": "BINARY", "data": "AP8="}}\r\n{"key": {"type": "JSON", ', b'"data": 1}}'])
         equal([json.loads(line)["offset"] for line in node.call(f"POST {v3}/three/records", chunks).body.splitlines()], [1, 2])
         equal(contents(node, "three"), [(b"k", b'{"a":1}'), (None, b"\0\xff"), (b"1", None)])
@@ -82,13 +104,14 @@ def rejections(node: Node) -> None:
     valid = [{"key": number, "value": "x" * 100} for number in range(40)]
     with check("invalid input names the record and the field, and stores nothing"):
         for record, code, message in [
-                ({"value": 1}, 42209, "records[40].key: the topic is compacted"),
-                ({"key": 1, "vaule": 1}, 42206, "records[40].vaule: this field is unknown"),
-                ({"key": 1, "partition": 4}, 40402, "records[40].partition: the topic strict has no partition 4"),
-                ({"key": 1, "partition": "0"}, 42206, "records[40].partition: expected an integer"),
-                ({"key": 1, "timestamp": int(time.time() + 86400) * 1000}, 42209, "records[40].timestamp"),
-                ({"key": 1, "value": "x" * 1000}, 41301, "records[40]: it needs"),
-                ({"key": 1, "headers": [{"key": "h", "value": "*"}]}, 42206, "records[40].headers[0].value: expected Base64")]:
+            ({"value": 1}, 42209, "records[40].key: the topic is compacted"),
+            ({"key": 1, "vaule": 1}, 42206, "records[40].vaule: this field is unknown"),
+            ({"key": 1, "partition": 4}, 40402, "records[40].partition: the topic strict has no partition 4"),
+            ({"key": 1, "partition": "0"}, 42206, "records[40].partition: expected an integer"),
+            ({"key": 1, "timestamp": int(time.time() + 86400) * 1000}, 42209, "records[40].timestamp"),
+            ({"key": 1, "value": "x" * 1000}, 41301, "records[40]: it needs"),
+            ({"key": 1, "headers": [{"key": "h", "value": "*"}]}, 42206, "records[40].headers[0].value: expected Base64"),
+        ]:
             node.produce("strict", *valid, record).fails(code, message)
         node.produce("strict", *valid, value_schema_id=1).fails(42206, "avro")
         node.call("POST /topics/strict", {"records": valid}, Content_Type="application/json").fails(41501, "/raw")

@@ -15,16 +15,36 @@ from harness.brokers import write_properties
 PLAIN = "org.apache.kafka.common.security.plain.PlainLoginModule required"
 SECRET = "hush-hush"
 SETTINGS = [
-    "listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT", "sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-256",
-    "inter.broker.listener.name=PLAINTEXT", "sasl.mechanism.inter.broker.protocol=PLAIN",
+    "listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT",
+    "sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-256",
+    "inter.broker.listener.name=PLAINTEXT",
+    "sasl.mechanism.inter.broker.protocol=PLAIN",
     f'listener.name.plaintext.plain.sasl.jaas.config={PLAIN} username="admin" password="{SECRET}" user_admin="{SECRET}";',
-    "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users=User:admin;User:ANONYMOUS",
-    "milena.audit.events=change,login,denial,read,write", "milena.audit.file=audit.log", "milena.http.api.https=on"]
+    "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+    "super.users=User:admin;User:ANONYMOUS",
+    "milena.audit.events=change,login,denial,read,write",
+    "milena.audit.file=audit.log",
+    "milena.http.api.https=on",
+]
 
 
 def run() -> None:
-    harness.run("openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=api", "-addext", "subjectAltName=IP:127.0.0.1",
-                "-keyout", "api.key", "-out", "api.crt")
+    harness.run(
+        "openssl",
+        "req",
+        "-x509",
+        "-newkey",
+        "rsa:2048",
+        "-nodes",
+        "-subj",
+        "/CN=api",
+        "-addext",
+        "subjectAltName=IP:127.0.0.1",
+        "-keyout",
+        "api.key",
+        "-out",
+        "api.crt",
+    )
     keystore = pathlib.Path("api.pem").absolute()
     keystore.write_text(pathlib.Path("api.key").read_text() + pathlib.Path("api.crt").read_text())
     tls = ["listener.name.http.ssl.keystore.type=PEM", f"listener.name.http.ssl.keystore.location={keystore}"]
@@ -32,8 +52,14 @@ def run() -> None:
     harness.start(*cluster.nodes)
     node: Any = cluster.nodes[0]
     node.tls = ssl.create_default_context(cafile="api.crt")
-    write_properties(pathlib.Path("admin.properties"), {
-        "security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "PLAIN", "sasl.jaas.config": f'{PLAIN} username="admin" password="{SECRET}";'})
+    write_properties(
+        pathlib.Path("admin.properties"),
+        {
+            "security.protocol": "SASL_PLAINTEXT",
+            "sasl.mechanism": "PLAIN",
+            "sasl.jaas.config": f'{PLAIN} username="admin" password="{SECRET}";',
+        },
+    )
 
     def change(line: str, status: int | None = 0) -> str:
         text = harness.milena(*line.split(), "-b", cluster.addresses, "--command-config", "admin.properties", status=status).text
@@ -46,7 +72,10 @@ def run() -> None:
     def await_event(broker: harness.Broker, **fields: object) -> None:
         def events() -> list[dict[str, object]]:
             return [json.loads(line) for line in (broker.directory / "audit.log").read_text().splitlines(True) if line.endswith("\n")]
-        wait_until(lambda: f"{fields} is in {events()[-4:]}", lambda: any(fields.items() <= event.items() for event in events()), seconds=20)
+
+        wait_until(
+            lambda: f"{fields} is in {events()[-4:]}", lambda: any(fields.items() <= event.items() for event in events()), seconds=20
+        )
 
     wait_until("all brokers are unfenced", lambda: change("brokers list-endpoints", None).count("unfenced") == 3)
     # The caller's node does not lead them.

@@ -41,7 +41,9 @@ def run() -> None:
     with check("schemathesis finds no server error, and no response that differs from the description"):
         cluster_id = node.call("GET /v3/clusters").ok()["data"][0]["cluster_id"]
         pathlib.Path("schemathesis.toml").write_text(f'[parameters]\n"path.cluster_id" = "{cluster_id}"\n"query.timeout" = 1\n')
-        checks = "not_a_server_error,status_code_conformance,content_type_conformance,response_schema_conformance,response_headers_conformance"
+        checks = (
+            "not_a_server_error,status_code_conformance,content_type_conformance,response_schema_conformance,response_headers_conformance"
+        )
         program = pathlib.Path(sys.executable).with_name("schemathesis")
         options = ["--checks", checks, "--seed", 1, "--max-examples", 60, "--phases", "examples,coverage,fuzzing", "--no-color"]
         result = harness.run(program, "run", f"{node.url}/openapi.json", *options, status=None, seconds=600)

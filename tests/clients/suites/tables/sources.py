@@ -146,7 +146,9 @@ def run() -> None:
             worker.launch([harness.milena_binary(), "tables", "sync", "searched", "--commit-interval", "100ms", *lake])
         for step in range(20):
             produce(node, range(step * 10, step * 10 + 10), "searched")
-        wait_until("the table has each record", lambda: "200 equal" in harness.milena("tables", "verify", "searched", *lake, status=None).text)
+        wait_until(
+            "the table has each record", lambda: "200 equal" in harness.milena("tables", "verify", "searched", *lake, status=None).text
+        )
         for worker in workers:
             worker.stop()
         harness.milena("tables", "verify", "searched", *lake)
