@@ -1,4 +1,4 @@
-"""MinIO, SeaweedFS, Azurite and a mock of Google Cloud Storage on loopback ports, with static keys and without telemetry, for tiered storage."""
+"""MinIO, SeaweedFS, Azurite and a mock of Google Cloud Storage on loopback ports, with static keys and without telemetry."""
 import base64
 import email.utils
 import hashlib
@@ -228,7 +228,8 @@ class GoogleStorageHandler(http.server.BaseHTTPRequestHandler):
         return 200, objects[key]
 
     def listing(self, query: dict[str, str]) -> bytes:
-        keys = [key for key in sorted(self.server.objects) if key.startswith(query.get("prefix", "")) and key > query.get("start-after", "")]
+        prefix, after = query.get("prefix", ""), query.get("start-after", "")
+        keys = [key for key in sorted(self.server.objects) if key.startswith(prefix) and key > after]
         entries = [f"<Contents><Key>{xml.sax.saxutils.escape(key)}</Key><Size>{len(self.server.objects[key])}</Size>"
                    "<LastModified>2027-01-01T00:00:00Z</LastModified></Contents>" for key in keys]
         return f"<ListBucketResult>{''.join(entries)}</ListBucketResult>".encode()
