@@ -5,6 +5,7 @@
 //! implemented in `security::sasl`. Invariant: before authentication only ApiVersions reaches the
 //! inner service, and any other non-SASL request closes the connection.
 
+mod kerberos;
 mod session;
 #[cfg(test)]
 mod tests;
@@ -16,6 +17,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+pub use self::kerberos::KerberosListener;
 pub use self::session::{Authenticator, MovedLogin};
 use self::session::{FrameAction, Session};
 pub use self::token_keys::TokenKeys;
@@ -29,7 +31,7 @@ use milena_telemetry::request_metrics::RequestTimes;
 pub struct Authenticated<S> {
     inner: S,
     /// `None` on a listener without SASL.
-    session: Option<Session>,
+    session: Option<Rc<Session>>,
 }
 
 impl<S: Service> Authenticated<S> {
@@ -40,13 +42,13 @@ impl<S: Service> Authenticated<S> {
         authenticator: Option<Rc<Authenticator>>,
         connection: Rc<Connection>,
     ) -> Authenticated<S> {
-        let session = authenticator.map(|login| Session::new(login, connection));
+        let session = authenticator.map(|login| Rc::new(Session::new(login, connection)));
         Authenticated { inner, session }
     }
 
     /// Returns the inner service, and the login if the listener has SASL.
     pub fn suspend(self) -> (S, Option<MovedLogin>) {
-        (self.inner, self.session.map(Session::suspend))
+        (self.inner, self.session.as_deref().map(Session::suspend))
     }
 
     /// Continues the login that the connection had on another thread.
@@ -57,7 +59,9 @@ impl<S: Service> Authenticated<S> {
     }
 
     fn is_authenticated(&self) -> bool {
-        self.session.as_ref().is_none_or(Session::is_authenticated)
+        self.session
+            .as_deref()
+            .is_none_or(Session::is_authenticated)
     }
 }
 
@@ -111,7 +115,7 @@ impl<S: Service> Service for Authenticated<S> {
     }
 
     fn times(&self, frame: &[u8]) -> Option<RequestTimes> {
-        let speaks = self.session.as_ref().is_none_or(Session::speaks_kafka);
+        let speaks = self.session.as_deref().is_none_or(Session::speaks_kafka);
         self.inner.times(frame).filter(|_| speaks)
     }
 
@@ -121,13 +125,13 @@ impl<S: Service> Service for Authenticated<S> {
 
     fn frame_bytes_max(&self) -> usize {
         self.session
-            .as_ref()
+            .as_deref()
             .filter(|session| !session.is_authenticated())
             .map_or(usize::MAX, Session::frame_bytes_max)
     }
 
     fn awaits_login(&self) -> bool {
-        self.session.as_ref().is_some_and(Session::is_new)
+        self.session.as_deref().is_some_and(Session::is_new)
     }
 
     fn call(&self, frame: Bytes) -> LocalBoxFuture<'static, Reply> {
@@ -137,11 +141,7 @@ impl<S: Service> Service for Authenticated<S> {
         match session.take(frame) {
             FrameAction::Passed(frame) => self.inner.call(frame),
             FrameAction::Reply(reply) => Box::pin(std::future::ready(reply)),
-            // The delay slows down password guessing.
-            FrameAction::Failed(reply, delay) => Box::pin(async move {
-                tokio::time::sleep(delay).await;
-                reply
-            }),
+            FrameAction::Later(reply) => reply,
         }
     }
 }

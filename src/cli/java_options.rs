@@ -1,16 +1,42 @@
-//! Loads the JAAS file that `-Djava.security.auth.login.config` names in `KAFKA_OPTS`, for brokers
-//! and commands.
+//! Applies the Java options in `KAFKA_OPTS` that name the JAAS file and `krb5.conf`, for brokers and
+//! commands.
 
 use std::collections::BTreeMap;
+use std::os::unix::process::CommandExt;
 use std::path::Path;
+use std::process::Command;
 
-use milena_security::sasl::{JaasFile, Mechanism};
+use milena_security::sasl::JaasFile;
 use milena_settings::properties::encoding;
 use milena_settings::properties::providers::read_file;
 use milena_wire::CollectTree as _;
 
 const LOGIN_CONFIG: &str = "java.security.auth.login.config";
 const CLIENT_SECTION: &str = "KafkaClient";
+
+/// Replaces this process with one whose `KRB5_CONFIG` is the `krb5.conf` that `KAFKA_OPTS` names,
+/// unless that variable is set. The GSSAPI library has no other way to receive the path, and
+/// changing a running process's environment is unsafe.
+pub(super) fn apply_kerberos_config() -> Result<(), String> {
+    const VARIABLE: &str = "KRB5_CONFIG";
+    let properties = system_properties(&std::env::var("KAFKA_OPTS").unwrap_or_default());
+    let path = properties.get("java.security.krb5.conf");
+    let Some(path) = path.filter(|_| std::env::var_os(VARIABLE).is_none()) else {
+        return Ok(());
+    };
+    let mut words = std::env::args_os();
+    let error = match std::env::current_exe() {
+        Ok(program) => Command::new(program)
+            .arg0(words.next().unwrap_or_default())
+            .args(words)
+            .env(VARIABLE, path)
+            .exec(),
+        Err(error) => error,
+    };
+    Err(format!(
+        "cannot apply -Djava.security.krb5.conf ({error}); set {VARIABLE}={path}"
+    ))
+}
 
 /// Returns the JAAS file, or a message if it cannot be loaded. Returns `None` if `KAFKA_OPTS` names
 /// none.
@@ -34,11 +60,10 @@ pub(super) fn jaas_file() -> Option<Result<JaasFile, String>> {
 
 /// Returns `sasl.jaas.config` for a client from the `KafkaClient` section, if `KAFKA_OPTS` names a
 /// JAAS file.
-pub(super) fn client_login(mechanism: Mechanism) -> Result<Option<String>, String> {
+pub(super) fn client_login(module: &str) -> Result<Option<String>, String> {
     let Some(file) = jaas_file().transpose()? else {
         return Ok(None);
     };
-    let module = mechanism.login_module();
     match file.module(CLIENT_SECTION, module) {
         Some(jaas) => Ok(Some(jaas.to_config_value())),
         None => Err(format!(

@@ -340,6 +340,9 @@ struct ServeArguments {
 
 /// Parses the process's arguments, runs the command and returns its exit status.
 pub fn main() -> ExitCode {
+    if let Err(message) = java_options::apply_kerberos_config() {
+        return fail(&message);
+    }
     let mut words = match kafka_scripts::words(std::env::args_os(), Arguments::command()) {
         Ok(words) => words,
         Err(message) => return fail(&message),
@@ -470,8 +473,12 @@ fn check(sources: &SourceArguments) -> ExitCode {
         Ok(config) => config,
         Err(message) => return fail(&message),
     };
+    let kerberos = match config.kerberos().check_with_kdc() {
+        Ok(notices) => notices,
+        Err(error) => return fail(&error.to_string()),
+    };
     let mut errors = std::io::stderr().lock();
-    for notice in &config.notices {
+    for notice in config.notices.iter().chain(&kerberos) {
         let _ = match notice {
             Notice::Told(text) => writeln!(errors, "note: {text}"),
             Notice::Warned(text) => writeln!(errors, "warning: {text}"),

@@ -30,7 +30,8 @@ use crate::profiles::{self, AddressSource};
 use milena_client::{Admin, Client, ClientError};
 use milena_net::LocalBoxFuture;
 use milena_registry::client::Error as RegistryError;
-use milena_security::sasl::Mechanism;
+use milena_security::sasl::kerberos::GSSAPI;
+use milena_security::sasl::login_modules;
 use milena_settings::properties::encoding;
 use milena_wire::model::shown;
 
@@ -239,8 +240,12 @@ fn add_jaas_file_login(settings: &mut Vec<(String, String)>) -> Result<(), Strin
     };
     let needs_login = upper_case("security.protocol").starts_with("SASL_")
         && last_value(settings, JAAS).is_none();
-    if needs_login && let Some(mechanism) = Mechanism::of(&upper_case("sasl.mechanism")) {
-        let login = java_options::client_login(mechanism)?;
+    let mechanism = Some(upper_case("sasl.mechanism")).filter(|name| !name.is_empty());
+    let found = login_modules().find(|(name, _)| *name == mechanism.as_deref().unwrap_or(GSSAPI));
+    if needs_login && let Some((_, module)) = found {
+        // Without a mechanism, the client reports that the key is missing.
+        let login = java_options::client_login(module)
+            .or_else(|error| mechanism.map_or(Ok(None), |_| Err(error)))?;
         settings.extend(login.map(|login| (JAAS.to_owned(), login)));
     }
     Ok(())

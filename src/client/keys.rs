@@ -10,7 +10,12 @@ use milena_wire::model::shown;
 /// Returns whether Kafka's clients have this key, or whether it is one of librdkafka's that applies.
 pub(super) fn is_known(key: &str) -> bool {
     KEYS.contains(&key)
-        || key == "partitioner"
+        || [
+            "partitioner",
+            "sasl.kerberos.keytab",
+            "sasl.kerberos.principal",
+        ]
+        .contains(&key)
         || CLASS_KEYS.contains(&key)
         || key.starts_with("milena.")
 }

@@ -74,6 +74,8 @@ use self::settings::{CommonSettings, Settings};
 use self::thread::ClientThread;
 use milena_net::connector::Random;
 use milena_net::{Network, SaslNetwork, SystemNetwork};
+use milena_security::sasl::Credentials;
+use milena_security::sasl::kerberos::KerberosLogin;
 pub use milena_wire::record::{Codec, Payload, ProducerRecord};
 
 /// The entry point for connecting to a cluster. It holds the settings shared by the producers,
@@ -104,6 +106,15 @@ pub fn system_random() -> Random {
     })
 }
 
+/// Returns the Kerberos login that valid settings select, if any.
+#[doc(hidden)]
+pub fn kerberos_login(settings: &[(&str, &str)]) -> Option<KerberosLogin> {
+    match Settings::new(settings).common().ok()?.login? {
+        Credentials::Kerberos(login) => Some(login),
+        Credentials::Secret(_) => None,
+    }
+}
+
 /// The thread, network and source of randomness that a client's actors run with.
 #[derive(Clone)]
 pub(crate) struct ClientContext {
@@ -118,7 +129,11 @@ impl ClientContext {
     /// Returns the network with the SASL login of `settings`, if they have one.
     pub(crate) fn logging_in(&self, settings: &CommonSettings) -> Option<Arc<SaslNetwork>> {
         let login = settings.login.clone()?;
-        let network = SaslNetwork::over(Arc::clone(&self.network), login, Arc::clone(&self.random));
+        let network = SaslNetwork::with_credentials(
+            Arc::clone(&self.network),
+            login,
+            Arc::clone(&self.random),
+        );
         Some(Arc::new(
             network.with_issuer_network(Arc::clone(&self.issuer_network)),
         ))

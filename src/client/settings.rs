@@ -12,7 +12,10 @@ use std::time::Duration;
 use super::ClientError;
 use super::keys;
 use milena_net::issuer_tls_settings;
-use milena_security::sasl::{ClientLogin, Jaas, Mechanism};
+use milena_security::sasl::kerberos::{GSSAPI, KerberosLogin, LOGIN_MODULE};
+use milena_security::sasl::{
+    ClientLogin, Credentials, Jaas, Mechanism, login_modules, mechanism_names,
+};
 use milena_settings::properties::providers::{ProviderError, Providers};
 
 /// Client properties as strings. A later value overrides an earlier one.
@@ -55,7 +58,7 @@ pub(crate) struct CommonSettings {
     /// The maximum size of a response.
     pub(crate) response_bytes_max: usize,
     /// The SASL credentials, with `security.protocol=SASL_PLAINTEXT` or `SASL_SSL`.
-    pub(crate) login: Option<ClientLogin>,
+    pub(crate) login: Option<Credentials>,
 }
 
 pub(super) const SECURITY_PROTOCOL: &str = "security.protocol";
@@ -198,26 +201,43 @@ impl Settings {
     }
 
     /// Parses the SASL credentials (`sasl.mechanism`, `sasl.jaas.config`).
-    fn login(&self) -> Result<ClientLogin, ClientError> {
-        let mechanisms = Mechanism::ALL.map(|mechanism| (mechanism.name(), mechanism));
+    fn login(&self) -> Result<Credentials, ClientError> {
         let invalid = |message: String| ClientError::Invalid(message);
-        let names = Mechanism::ALL.map(Mechanism::name).join(", ");
-        if self.text("sasl.mechanism").is_none() {
-            return Err(invalid(format!(
-                "security.protocol requires SASL, but sasl.mechanism is missing: set it to one of {names}"
-            )));
-        }
-        let mechanism = self.choice("sasl.mechanism", &mechanisms)?;
         let jaas = self.text("sasl.jaas.config").unwrap_or_default();
-        let jaas = Jaas::parse(jaas)
-            .map_err(|error| invalid(format!("invalid sasl.jaas.config: {error}")))?;
+        let parse_jaas = || {
+            Jaas::parse(jaas).map_err(|error| invalid(format!("invalid sasl.jaas.config: {error}")))
+        };
         let setting = |key: &str| self.text(key).map(str::to_owned);
+        // GSSAPI is Kafka's default, but without any sign of Kerberos the key was probably forgotten.
+        let is_kerberos = || {
+            jaas.contains(LOGIN_MODULE)
+                || self.0.keys().any(|key| key.starts_with("sasl.kerberos."))
+        };
+        let name = match self.text("sasl.mechanism") {
+            Some(_) => self.choice(
+                "sasl.mechanism",
+                &Vec::from_iter(login_modules().map(|(name, _)| (name, name))),
+            )?,
+            None if is_kerberos() => GSSAPI,
+            None => {
+                return Err(invalid(format!(
+                    "security.protocol requires SASL, but sasl.mechanism is missing: set it to one of {}",
+                    mechanism_names()
+                )));
+            }
+        };
+        let Some(mechanism) = Mechanism::of(name) else {
+            let jaas = (!jaas.is_empty()).then(parse_jaas).transpose()?;
+            let login = KerberosLogin::read(jaas.as_ref(), setting, "kafka");
+            return login.map(Credentials::Kerberos).map_err(invalid);
+        };
+        let jaas = parse_jaas()?;
         let login = ClientLogin::configure(mechanism, &jaas, setting).map_err(invalid)?;
         if let Some(credentials) = login.credentials() {
             issuer_tls_settings(credentials)
                 .map_err(|error| invalid(format!("sasl.jaas.config: {error}")))?;
         }
-        Ok(login)
+        Ok(Credentials::Secret(login))
     }
 }
 

@@ -7,7 +7,7 @@ use super::error::ConfigError;
 use super::listeners::{Listeners, SecurityProtocol, protocol};
 use super::notice::Notice;
 use super::values::{Place, StaticValues};
-use milena_security::sasl::{Jaas, JaasFile, Mechanism};
+use milena_security::sasl::{Jaas, JaasFile, Mechanism, login_modules};
 use milena_settings::key;
 
 const JAAS: &str = "sasl.jaas.config";
@@ -23,8 +23,8 @@ pub(super) fn apply(
     notices: &mut Vec<Notice>,
 ) -> Result<(), ConfigError> {
     for (listener, is_controller) in sasl_listeners(values, listeners) {
-        for mechanism in mechanisms(values, &listener, is_controller) {
-            let own = values.text_for_mechanism(&listener, mechanism.name(), JAAS);
+        for (mechanism, module) in mechanisms(values, &listener, is_controller, file.is_ok()) {
+            let own = values.text_for_mechanism(&listener, mechanism, JAAS);
             if own.is_some() {
                 continue;
             }
@@ -36,8 +36,8 @@ pub(super) fn apply(
             } else {
                 &own_section
             };
-            let Some(mut jaas) = file.module(section, mechanism.login_module()) else {
-                if mechanism == Mechanism::Plain {
+            let Some(mut jaas) = file.module(section, module) else {
+                if mechanism == Mechanism::Plain.name() {
                     return Err(ConfigError::combination(format!(
                         "listener {listener} uses PLAIN, but the JAAS file of KAFKA_OPTS has no PlainLoginModule in a section named {section}; add it there"
                     )));
@@ -73,16 +73,23 @@ fn sasl_listeners(values: &StaticValues, listeners: &Listeners) -> Vec<(String, 
         .collect()
 }
 
-/// Returns the mechanisms that a listener enables, and the one with which this node logs in to controllers.
-fn mechanisms(values: &StaticValues, listener: &str, is_controller: bool) -> Vec<Mechanism> {
+/// Returns the mechanisms that a listener enables, and the one with which this node logs in to controllers, each
+/// with its login module. A single node does not use the default of the latter, so it must not fail for it.
+fn mechanisms(
+    values: &StaticValues,
+    listener: &str,
+    is_controller: bool,
+    has_file: bool,
+) -> Vec<(&'static str, &'static str)> {
     let enabled = values.text_for(listener, "sasl.enabled.mechanisms");
-    let outgoing = values.text(&key!("sasl.mechanism.controller.protocol"));
-    let lists = enabled
-        .iter()
-        .chain(outgoing.iter().filter(|_| is_controller));
+    let key = key!("sasl.mechanism.controller.protocol");
+    let outgoing = values
+        .text(&key)
+        .filter(|_| is_controller && (has_file || values.get_set(&key).is_some()));
+    let lists = enabled.iter().chain(&outgoing);
     lists
         .flat_map(|list| list.split(','))
-        .filter_map(|name| Mechanism::of(name.trim()))
+        .filter_map(|name| login_modules().find(|(mechanism, _)| *mechanism == name.trim()))
         .collect()
 }
 

@@ -55,6 +55,8 @@ pub use milena_settings::keys;
 pub use milena_settings::properties::suggest::nearest;
 pub use monitoring::MonitoringConfig;
 pub use notice::Notice;
+#[doc(hidden)]
+pub use sasl::kerberos::KerberosConfig;
 pub use sasl::{JwksSource, SaslConfig};
 pub use server_config::{
     EngineConfig, LimitsConfig, LogMaintenanceConfig, NodeConfig, QuorumConfig, ServerConfig,

@@ -6,7 +6,7 @@
 
 use super::notice::Notice;
 use super::values::{Place, StaticValue, StaticValues};
-use milena_security::sasl::Mechanism;
+use milena_security::sasl::login_modules;
 use milena_settings::config_key::ConfigKey;
 
 const PREFIX: &str = "listener.name.";
@@ -34,9 +34,7 @@ fn key_in(name: &str) -> Option<&str> {
 }
 
 fn is_mechanism(name: &str) -> bool {
-    Mechanism::ALL
-        .into_iter()
-        .any(|mechanism| mechanism.name().eq_ignore_ascii_case(name))
+    login_modules().any(|(mechanism, _)| mechanism.eq_ignore_ascii_case(name))
 }
 
 impl StaticValues {

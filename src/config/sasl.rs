@@ -5,6 +5,8 @@
 //! supported mechanisms, and at least one user for PLAIN. In a multi-node cluster, missing
 //! credentials between nodes are an error at startup.
 
+pub(crate) mod kerberos;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
@@ -16,8 +18,10 @@ use super::roles::Roles;
 use super::values::StaticValues;
 use milena_net::tls::TlsSettings;
 use milena_security::redaction::redact_url;
+use milena_security::sasl::kerberos::GSSAPI;
 use milena_security::sasl::{
     BearerRules, ClaimRules, ClientLogin, Jaas, Mechanism, PlainUsers, Requirement, Rules,
+    mechanism_names,
 };
 use milena_settings::key;
 use milena_settings::properties::list_entries;
@@ -28,7 +32,7 @@ const HANDLER: &str = "sasl.server.callback.handler.class";
 const BROKERS: &str = "sasl.mechanism.inter.broker.protocol";
 const CONTROLLERS: &str = "sasl.mechanism.controller.protocol";
 
-/// The SASL settings of a node.
+/// The SASL settings of a node, other than those of Kerberos.
 #[derive(Debug, Clone, Default)]
 pub struct SaslConfig {
     /// The settings of each SASL listener, by listener name.
@@ -99,24 +103,44 @@ pub(super) fn sasl(
                 .insert(listener.name.clone(), Arc::new(rules));
         }
     }
+    [config.inter_broker, config.controller] = own_logins(values, listeners, login)?;
+    kerberos::read(values, listeners)?;
+    Ok(config)
+}
+
+/// Reads the logins to other brokers and to controllers, where those listeners use SASL. `read`
+/// receives the listener and the key of the mechanism.
+fn own_logins<T>(
+    values: &StaticValues,
+    listeners: &Listeners,
+    read: fn(&StaticValues, &str, &str) -> Result<Option<T>, ConfigError>,
+) -> Result<[Option<T>; 2], ConfigError> {
     // A single node needs no credentials, but keeps valid ones in case other nodes join later.
     let is_alone = is_one_node(values, listeners);
-    let needed = |login: Result<ClientLogin, ConfigError>| {
-        if is_alone {
-            Ok(login.ok())
-        } else {
-            login.map(Some)
+    let login = |listener: &str, key: &str| {
+        let uses_sasl =
+            protocol(values, listener, key == CONTROLLERS).map(SecurityProtocol::has_sasl);
+        match uses_sasl.and_then(|uses_sasl| {
+            if uses_sasl {
+                read(values, listener, key)
+            } else {
+                Ok(None)
+            }
+        }) {
+            Err(_) if is_alone => Ok(None),
+            result => result,
         }
     };
-    if config.listeners.contains_key(&listeners.inter_broker) {
-        config.inter_broker = needed(login(values, &listeners.inter_broker, BROKERS))?;
-    }
-    let name = controller_name(values);
-    let uses_sasl = protocol(values, &name, true).map(SecurityProtocol::has_sasl);
-    if uses_sasl.or_else(|error| if is_alone { Ok(false) } else { Err(error) })? {
-        config.controller = needed(login(values, &name, CONTROLLERS))?;
-    }
-    Ok(config)
+    let is_open = listeners
+        .open
+        .iter()
+        .any(|listener| listener.name == listeners.inter_broker);
+    let to_brokers = if is_open {
+        login(&listeners.inter_broker, BROKERS)?
+    } else {
+        None
+    };
+    Ok([to_brokers, login(&controller_name(values), CONTROLLERS)?])
 }
 
 /// Returns the listener name for connections to controllers: the first in
@@ -128,19 +152,42 @@ fn controller_name(values: &StaticValues) -> String {
         .map_or_else(|| "CONTROLLER".to_owned(), |name| name.to_ascii_uppercase())
 }
 
-/// Parses a mechanism name from the value of `key`.
-fn mechanism(listener: &str, key: &str, name: &str) -> Result<Mechanism, ConfigError> {
-    let all = Mechanism::ALL.map(Mechanism::name).join(", ");
-    let what = match name {
-        "GSSAPI" => "GSSAPI (Kerberos), which is not supported".to_owned(),
-        _ => format!("{name}, which is not a supported mechanism"),
-    };
-    let message = format!("listener {listener} uses SASL, but {key} has {what}; choose from {all}");
-    Mechanism::of(name).ok_or_else(|| ConfigError::combination(message))
+/// Parses a mechanism name from the value of `key`. Returns `None` for GSSAPI.
+fn mechanism(listener: &str, key: &str, name: &str) -> Result<Option<Mechanism>, ConfigError> {
+    match Mechanism::of(name) {
+        None if name != GSSAPI => rejected(format!(
+            "listener {listener} uses SASL, but {key} has {name}, which is not a supported mechanism; choose from {}",
+            mechanism_names()
+        )),
+        mechanism => Ok(mechanism),
+    }
+}
+
+/// Returns whether a listener enables the mechanism with this name.
+fn enables(values: &StaticValues, listener: &str, mechanism: &str) -> bool {
+    let enabled = values.text_for(listener, MECHANISMS).unwrap_or_default();
+    list_entries(&enabled).any(|name| name == mechanism)
+}
+
+/// Returns the session lifetime of a mechanism in milliseconds; `None` is unlimited.
+fn lifetime_ms(
+    values: &StaticValues,
+    listener: &str,
+    mechanism: &str,
+    is_controller: bool,
+) -> Option<u64> {
+    let lifetime = setting(values, listener, mechanism, "connections.max.reauth.ms")?;
+    // Controller connections never expire, because a closed one makes the controller fence its
+    // broker.
+    lifetime
+        .trim()
+        .parse()
+        .ok()
+        .filter(|ms| *ms > 0 && !is_controller)
 }
 
 /// Returns the full name of a key for one mechanism of a listener.
-fn key_name(listener: &str, mechanism: Mechanism, key: &str) -> String {
+fn key_name(listener: &str, mechanism: impl fmt::Display, key: &str) -> String {
     let name = format!("listener.name.{listener}.{mechanism}").to_ascii_lowercase();
     format!("{name}.{key}")
 }
@@ -174,32 +221,28 @@ fn rules(values: &StaticValues, listener: &str, is_controller: bool) -> Result<R
         ..Rules::default()
     };
     for name in names.filter(|name| !name.is_empty()) {
-        let mechanism = mechanism(listener, MECHANISMS, name)?;
+        let Some(mechanism) = mechanism(listener, MECHANISMS, name)? else {
+            continue;
+        };
         if is_controller && matches!(mechanism, Mechanism::Scram(_)) {
             return rejected(format!(
                 "controller listener {listener} has {mechanism} in {MECHANISMS}, but controller listeners do not support SCRAM; set listener.name.{}.{MECHANISMS}=PLAIN",
                 listener.to_ascii_lowercase()
             ));
         }
-        let own = values.text_for_mechanism(listener, mechanism.name(), REAUTH);
-        let lifetime = number(own.or_else(|| values.text_for(listener, REAUTH)));
-        // Controller connections never expire, because a closed one makes the controller fence its
-        // broker.
-        let lifetime = lifetime.filter(|ms| *ms > 0 && !is_controller);
+        let lifetime = lifetime_ms(values, listener, name, is_controller);
         rules.mechanisms.push((mechanism, lifetime));
         if mechanism == Mechanism::Plain {
             rules.plain = plain_users(values, listener)?;
         }
     }
-    if rules.mechanisms.is_empty() {
+    if rules.mechanisms.is_empty() && !enables(values, listener, GSSAPI) {
         return rejected(format!(
             "listener {listener} uses SASL, but {MECHANISMS} is empty; set it to SCRAM-SHA-256, for example"
         ));
     }
     Ok(rules)
 }
-
-const REAUTH: &str = "connections.max.reauth.ms";
 
 fn plain_users(values: &StaticValues, listener: &str) -> Result<PlainUsers, ConfigError> {
     let jaas = jaas(values, listener, Mechanism::Plain)?.unwrap_or_default();
@@ -214,14 +257,9 @@ fn plain_users(values: &StaticValues, listener: &str) -> Result<PlainUsers, Conf
 }
 
 /// The value of a key for one mechanism of a listener: its own, else the listener's, else the broker's.
-fn setting(
-    values: &StaticValues,
-    listener: &str,
-    mechanism: Mechanism,
-    key: &str,
-) -> Option<String> {
+fn setting(values: &StaticValues, listener: &str, mechanism: &str, key: &str) -> Option<String> {
     values
-        .text_for_mechanism(listener, mechanism.name(), key)
+        .text_for_mechanism(listener, mechanism, key)
         .or_else(|| values.text_for(listener, key))
         .filter(|text| !text.trim().is_empty())
 }
@@ -257,7 +295,7 @@ pub(super) fn claim_rules(
 ) -> Result<ClaimRules, ConfigError> {
     const REQUIRED: &str = "milena.oauth.required.claims";
     let bearer = Mechanism::OauthBearer;
-    let text = |key: &str| setting(values, listener, bearer, key);
+    let text = |key: &str| setting(values, listener, bearer.name(), key);
     let mut entries =
         Vec::from_iter(list_entries(&text(REQUIRED).unwrap_or_default()).map(str::to_owned));
     if text(HANDLER).is_some_and(|it| it.ends_with(UNSECURED)) {
@@ -289,7 +327,7 @@ fn bearer(
     listener: &str,
 ) -> Result<(BearerRules, Option<JwksSource>), ConfigError> {
     let bearer = Mechanism::OauthBearer;
-    let text = |key: &str| setting(values, listener, bearer, key);
+    let text = |key: &str| setting(values, listener, bearer.name(), key);
     let number = |key: &str| text(key).and_then(|text| text.trim().parse::<u64>().ok());
     let number = |key: &str| number(key).unwrap_or_default();
     let audiences = text("sasl.oauthbearer.expected.audience").unwrap_or_default();
@@ -349,17 +387,25 @@ fn bearer(
 }
 
 /// Reads the credentials for connections to `listener` on other nodes, which are assumed to enable
-/// the same mechanisms.
-fn login(values: &StaticValues, listener: &str, key: &str) -> Result<ClientLogin, ConfigError> {
+/// the same mechanisms. Returns `None` for GSSAPI.
+fn login(
+    values: &StaticValues,
+    listener: &str,
+    key: &str,
+) -> Result<Option<ClientLogin>, ConfigError> {
     let name = values.text(key).unwrap_or_default();
-    let mechanism = mechanism(listener, key, name.trim())?;
-    let enabled = values.text_for(listener, MECHANISMS).unwrap_or_default();
+    let name = name.trim();
+    let mechanism = mechanism(listener, key, name)?;
     let is_here = key == BROKERS || Roles::of(values).controller;
-    if is_here && !enabled.split(',').any(|one| one.trim() == mechanism.name()) {
+    if is_here && !enables(values, listener, name) {
+        let enabled = values.text_for(listener, MECHANISMS).unwrap_or_default();
         return rejected(format!(
-            "{key}={mechanism} is not among {MECHANISMS}={enabled} of listener {listener}; add it there"
+            "{key}={name} is not among {MECHANISMS}={enabled} of listener {listener}; set it to one of those, or add it there"
         ));
     }
+    let Some(mechanism) = mechanism else {
+        return Ok(None);
+    };
     let mut jaas = jaas(values, listener, mechanism)?.unwrap_or_default();
     let name = key_name(listener, mechanism, JAAS);
     if jaas == Jaas::default() {
@@ -382,8 +428,9 @@ fn login(values: &StaticValues, listener: &str, key: &str) -> Result<ClientLogin
         }
     }
     ClientLogin::configure(mechanism, &jaas, |key| {
-        setting(values, listener, mechanism, key)
+        setting(values, listener, mechanism.name(), key)
     })
+    .map(Some)
     .map_err(|error| ConfigError::combination(format!("{name} cannot be used: {error}")))
 }
 

@@ -154,6 +154,8 @@ pub struct Settings {
     pub has_registry: bool,
     /// Whether users must sign in. Otherwise they act as `User:ANONYMOUS`.
     pub requires_login: bool,
+    /// Whether nobody can sign in, because the listeners accept only Kerberos.
+    pub is_kerberos_only: bool,
     /// Whether browsers use HTTPS, directly or through a proxy.
     pub is_https: bool,
     /// The host names that are accepted in addition to `localhost` and IP addresses.

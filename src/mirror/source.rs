@@ -13,9 +13,12 @@ use milena_actors::runtime::clock::Clock;
 use milena_client::{Admin, ClientError, IsolationLevel, OffsetSpec};
 use milena_net::Network;
 use milena_net::connector::Random;
+use milena_security::sasl::kerberos::TicketSource;
 use milena_wire::CollectTree as _;
 use milena_wire::model::mirror::Properties;
-use milena_wire::model::{BrokerId, ErrorCode, LeaderEpoch, Offset, TopicId, TopicPartition};
+use milena_wire::model::{
+    BrokerId, ErrorCode, LeaderEpoch, Offset, TopicId, TopicPartition, shown,
+};
 use milena_wire::protocol::messages::metadata_response::MetadataResponseTopic;
 use milena_wire::protocol::messages::model_uuid;
 
@@ -35,6 +38,8 @@ pub struct Outside {
     pub response_bytes_max: usize,
     /// The sources of this process's AWS credentials that may be used.
     pub aws_credentials: Vec<String>,
+    /// The keytabs that may be used; `None` allows any keytab and the ticket cache.
+    pub keytabs: Option<Vec<String>>,
 }
 
 impl Outside {
@@ -48,6 +53,7 @@ impl Outside {
             aws_credentials: milena_tier::AwsIdentity::SOURCES
                 .map(str::to_owned)
                 .to_vec(),
+            keytabs: None,
         }
     }
 }
@@ -171,6 +177,9 @@ impl Source {
             network = aws_iam::network(outside, properties)?;
             client.push(("security.protocol", "PLAINTEXT"));
         }
+        if let Some(allowed) = &outside.keytabs {
+            check_keytabs(&client, allowed)?;
+        }
         let random = Arc::clone(&outside.random);
         let (admin, network) =
             Admin::on_this_thread(network, random, &client, outside.response_bytes_max)
@@ -210,6 +219,24 @@ impl Source {
         }
         Ok(view)
     }
+}
+
+/// Rejects a Kerberos login that would use a file of the broker without its operator's consent.
+fn check_keytabs(client: &[(&str, &str)], allowed: &[String]) -> Result<(), MirrorError> {
+    let Some(login) = milena_client::kerberos_login(client) else {
+        return Ok(());
+    };
+    let refusal = login.sources.iter().find_map(|source| match source {
+        TicketSource::Keytab(path) if allowed.contains(path) => None,
+        TicketSource::Keytab(path) => Some(format!(
+            "the keytab {} is not in milena.mirror.kerberos.keytabs; install it on every broker, and list it there",
+            shown(path)
+        )),
+        TicketSource::Cache { .. } => Some(
+            "a mirror cannot use a ticket cache; set useKeyTab=true without useTicketCache, and list the keytab in milena.mirror.kerberos.keytabs".to_owned(),
+        ),
+    });
+    refusal.map_or(Ok(()), |message| Err(MirrorError::Invalid(message)))
 }
 
 /// A position in each partition.

@@ -22,6 +22,7 @@ mod error;
 mod frame;
 pub mod http;
 pub mod http_client;
+pub mod kerberos;
 mod limits;
 pub mod listener;
 mod network;

@@ -8,17 +8,19 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use super::access_token::TokenCache;
 use super::connector::Random;
 use super::error::NetError;
+use super::kerberos::Tickets;
 use super::listener::{ListenOptions, Listener};
 use super::network::{Connecting, Network};
 use super::round_trip::round_trip;
 use super::transport::Transport;
-use milena_security::sasl::{ClientExchange, ClientLogin};
+use milena_security::sasl::kerberos::{KerberosClient, KerberosError};
+use milena_security::sasl::{ClientExchange, ClientLogin, Credentials};
 use milena_wire::message;
 use milena_wire::protocol::messages::{
     Request, RequestResponsePair, SaslAuthenticateRequest, SaslHandshakeRequest, StrBytes,
@@ -32,9 +34,12 @@ const VERSION: i16 = 1;
 const CLIENT_ID: &str = "milena";
 
 /// A [`Network`] whose outgoing connections are authenticated with SASL.
+#[derive(Clone)]
 pub struct SaslNetwork {
     network: Arc<dyn Network>,
-    login: Arc<ClientLogin>,
+    login: Arc<Credentials>,
+    /// The tickets of a Kerberos login.
+    tickets: Option<Arc<Tickets>>,
     random: Random,
     lifetimes: Arc<Mutex<Lifetimes>>,
     /// The network to the OAuth issuer.
@@ -49,8 +54,11 @@ pub struct SaslNetwork {
 pub type TokenSource =
     Arc<dyn Fn() -> Pin<Box<dyn Future<Output = io::Result<String>> + Send>> + Send + Sync>;
 
+/// A host and a port.
+type Peer = (String, u16);
+
 /// The message of each peer that rejected the last login.
-type Rejections = BTreeMap<(String, u16), String>;
+type Rejections = BTreeMap<Peer, String>;
 
 /// Why a login did not complete.
 enum LoginError {
@@ -66,13 +74,57 @@ impl From<String> for LoginError {
     }
 }
 
+impl From<KerberosError> for LoginError {
+    fn from(error: KerberosError) -> LoginError {
+        match error {
+            KerberosError::Rejected(reason) => LoginError::Rejected(reason),
+            KerberosError::Unavailable(reason) => LoginError::Failed(reason),
+        }
+    }
+}
+
+/// The start of a login.
+struct Begun {
+    client: Client,
+    message: Vec<u8>,
+    /// Whether the message has a token or a ticket that was obtained for an earlier login.
+    is_cached: bool,
+}
+
+enum Client {
+    Secret(ClientExchange),
+    Kerberos(KerberosClient),
+}
+
+impl Client {
+    fn answer(&mut self, challenge: &[u8]) -> Result<Option<Vec<u8>>, LoginError> {
+        match self {
+            Client::Secret(client) => Ok(client.answer(challenge)?),
+            Client::Kerberos(client) => Ok(client.answer(challenge)?),
+        }
+    }
+}
+
 /// The session lifetime that each peer granted to the last connection.
-type Lifetimes = BTreeMap<(String, u16), Duration>;
+type Lifetimes = BTreeMap<Peer, Duration>;
 
 impl SaslNetwork {
     /// Wraps `network`.
     pub fn over(network: Arc<dyn Network>, login: ClientLogin, random: Random) -> SaslNetwork {
+        SaslNetwork::with_credentials(network, Credentials::Secret(login), random)
+    }
+
+    /// Like [`SaslNetwork::over`], for any mechanism.
+    pub fn with_credentials(
+        network: Arc<dyn Network>,
+        login: Credentials,
+        random: Random,
+    ) -> SaslNetwork {
         SaslNetwork {
+            tickets: match &login {
+                Credentials::Secret(_) => None,
+                Credentials::Kerberos(login) => Some(Tickets::of(login.clone())),
+            },
             issuer_network: Arc::clone(&network),
             tokens: Arc::default(),
             token_source: None,
@@ -102,11 +154,85 @@ impl SaslNetwork {
 
     /// Returns the message with which a peer rejected the last connection attempt, if it did.
     pub fn rejection(&self, host: &str, port: u16) -> Option<String> {
+        self.rejections().get(&(host.to_owned(), port)).cloned()
+    }
+
+    fn rejections(&self) -> MutexGuard<'_, Rejections> {
         self.rejections
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
-            .get(&(host.to_owned(), port))
-            .cloned()
+    }
+
+    /// Obtains the token of OAUTHBEARER, or begins a login with a password.
+    async fn begin_with_secret(
+        &self,
+        login: &ClientLogin,
+        random: [u8; 16],
+        peer: &Peer,
+    ) -> io::Result<Begun> {
+        let mut is_cached = false;
+        let (client, message) = match (&self.token_source, login.credentials()) {
+            (Some(source), _) => ClientExchange::begin_with_own_token(&source().await?),
+            (None, Some(credentials)) => {
+                let token = self
+                    .tokens
+                    .get(credentials, Arc::clone(&self.issuer_network))
+                    .await;
+                let token = token.inspect_err(|error| {
+                    if error.kind() == io::ErrorKind::PermissionDenied {
+                        self.report(LoginError::Rejected(error.to_string()), peer);
+                    }
+                })?;
+                is_cached = !token.is_new;
+                ClientExchange::begin_with_token(credentials, &token.value)
+            }
+            (None, None) => ClientExchange::begin(login, random),
+        };
+        let client = Client::Secret(client);
+        Ok(Begun {
+            client,
+            message,
+            is_cached,
+        })
+    }
+
+    /// Opens a connection and begins its login.
+    async fn begin(
+        &self,
+        connecting: Connecting,
+        random: [u8; 16],
+        peer: &Peer,
+    ) -> io::Result<(Transport, Begun)> {
+        if let Credentials::Secret(login) = &*self.login {
+            let begun = self.begin_with_secret(login, random, peer).await?;
+            return Ok((connecting.await?, begun));
+        }
+        // A host that is down must cause no requests to the KDC.
+        let transport = connecting.await?;
+        let tickets = self.tickets.as_ref().expect("a Kerberos login has tickets");
+        let ticket = tickets.begin(&peer.0).await;
+        let ticket = ticket.map_err(|error| self.report(error.into(), peer))?;
+        let begun = Begun {
+            client: Client::Kerberos(ticket.client),
+            message: ticket.token,
+            is_cached: ticket.is_cached,
+        };
+        Ok((transport, begun))
+    }
+
+    /// Converts an error, and remembers it if it is a rejection.
+    fn report(&self, error: LoginError, peer: &Peer) -> io::Error {
+        let login = &self.login;
+        match error {
+            LoginError::Rejected(reason) => {
+                let message = format!("authentication failed for {login:?}: {reason}");
+                self.rejections().insert(peer.clone(), message.clone());
+                io::Error::new(io::ErrorKind::PermissionDenied, message)
+            }
+            LoginError::Failed(reason) => {
+                io::Error::other(format!("the login as {login:?} failed: {reason}"))
+            }
+        }
     }
 }
 
@@ -121,55 +247,36 @@ impl Network for SaslNetwork {
 
     fn connect(&self, host: &str, port: u16) -> Connecting {
         let connecting = self.network.connect(host, port);
-        let login = Arc::clone(&self.login);
         let random = (self.random)();
-        let lifetimes = Arc::clone(&self.lifetimes);
         let peer = (host.to_owned(), port);
-        let issuer_network = Arc::clone(&self.issuer_network);
-        let tokens = Arc::clone(&self.tokens);
-        let rejections = Arc::clone(&self.rejections);
-        let own_token = self.token_source.as_ref().map(|source| source());
+        let network = self.clone();
         Box::pin(async move {
-            let rejections = || rejections.lock().unwrap_or_else(PoisonError::into_inner);
-            rejections().remove(&peer);
-            let mut is_cached_token = false;
-            let begun = match (own_token, login.credentials()) {
-                (Some(token), _) => ClientExchange::begin_with_own_token(&token.await?),
-                (None, Some(credentials)) => {
-                    let token = tokens.get(credentials, issuer_network).await;
-                    let token = token.inspect_err(|error| {
-                        if error.kind() == io::ErrorKind::PermissionDenied {
-                            let message = format!("authentication failed for {login:?}: {error}");
-                            rejections().insert(peer.clone(), message);
-                        }
-                    })?;
-                    is_cached_token = !token.is_new;
-                    ClientExchange::begin_with_token(credentials, &token.value)
-                }
-                (None, None) => ClientExchange::begin(&login, random),
-            };
-            let mut transport = connecting.await?;
-            let lifetime = log_in(&mut transport, &login, begun).await;
+            network.rejections().remove(&peer);
+            let (mut transport, begun) = network.begin(connecting, random, &peer).await?;
+            let is_cached = begun.is_cached;
+            let lifetime = log_in(&mut transport, network.login.mechanism(), begun).await;
             let lifetime = lifetime.map_err(|error| {
-                // After a network failure the token is still good, and the issuer may be
+                // After a network failure the token or ticket is still good, and its issuer may be
                 // unavailable.
-                if matches!(error, LoginError::Rejected(_)) {
-                    tokens.discard();
+                let LoginError::Rejected(reason) = error else {
+                    return network.report(error, &peer);
+                };
+                network.tokens.discard();
+                if let Some(tickets) = &network.tickets {
+                    tickets.discard(&peer.0);
                 }
-                match error {
-                    // A cached token may have expired, so the next attempt can succeed with a new
-                    // one.
-                    LoginError::Rejected(reason) if !is_cached_token => {
-                        let message = format!("authentication failed for {login:?}: {reason}");
-                        rejections().insert(peer.clone(), message.clone());
-                        io::Error::new(io::ErrorKind::PermissionDenied, message)
-                    }
-                    LoginError::Rejected(reason) | LoginError::Failed(reason) => {
-                        io::Error::other(format!("the login as {login:?} failed: {reason}"))
-                    }
-                }
+                // A cached one may be outdated, so the next attempt can succeed with a new one.
+                let error = if is_cached {
+                    LoginError::Failed(reason)
+                } else {
+                    LoginError::Rejected(reason)
+                };
+                network.report(error, &peer)
             })?;
-            let mut lifetimes = lifetimes.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut lifetimes = network
+                .lifetimes
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner);
             match lifetime {
                 Some(lifetime) => lifetimes.insert(peer, lifetime),
                 None => lifetimes.remove(&peer),
@@ -190,10 +297,10 @@ impl Network for SaslNetwork {
 /// Runs the SASL exchange. Returns the session lifetime, or `None` if it is unlimited.
 async fn log_in(
     transport: &mut Transport,
-    login: &ClientLogin,
-    (mut client, mut message): (ClientExchange, Vec<u8>),
+    mechanism: &'static str,
+    begun: Begun,
 ) -> Result<Option<Duration>, LoginError> {
-    let mechanism = login.mechanism.name();
+    let (mut client, mut message) = (begun.client, begun.message);
     let handshake = message!(SaslHandshakeRequest {
         mechanism: StrBytes::from(mechanism),
     });

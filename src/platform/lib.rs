@@ -1,4 +1,5 @@
-//! The system calls that only Linux has, each with a fallback for other Unix systems.
+//! The system calls that only Linux has, each with a fallback for other Unix systems, and the
+//! system's GSSAPI library.
 //!
 //! Invariant: outside tests, no other crate contains code that is conditional on the operating
 //! system. In a debug build, the environment variable `MILENA_TEST_PORTABLE` selects the fallbacks
@@ -17,6 +18,7 @@ macro_rules! on_linux {
 // The fallbacks ignore some of their arguments.
 #[cfg_attr(not(target_os = "linux"), allow(unused_variables, unused_mut))]
 pub mod file;
+pub mod gssapi;
 pub mod memory;
 pub mod process;
 #[cfg_attr(not(target_os = "linux"), allow(unused_variables))]

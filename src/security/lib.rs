@@ -34,6 +34,7 @@ pub mod redaction;
 pub mod revocation;
 pub mod sasl;
 pub mod scram_credential;
+mod substitution;
 #[cfg(test)]
 mod tests;
 

@@ -5,13 +5,10 @@
 //! have Java's syntax. Invariant: a replacement whose group references cannot be resolved is rejected when it is
 //! read, because it would give all clients the same name.
 
-use std::iter::Peekable;
-use std::str::Chars;
-
-use regex::{Captures, Regex};
+use regex::Regex;
 
 use super::Principal;
-use milena_patterns::java_regex;
+use crate::substitution::{Case, Substitution, whole_pattern};
 
 /// An ordered list of mapping rules.
 #[derive(Debug, Clone)]
@@ -26,31 +23,15 @@ enum Rule {
     Replace {
         /// The pattern, anchored to the whole name.
         whole: Regex,
-        /// The unanchored pattern, used for the replacement.
-        part: Regex,
-        replacement: Vec<Piece>,
+        substitution: Substitution,
         case: Case,
     },
-}
-
-/// A part of a replacement.
-#[derive(Debug, Clone, Copy)]
-enum Piece {
-    Literal(char),
-    Group(usize),
-}
-
-#[derive(Debug, Clone, Copy)]
-enum Case {
-    Unchanged,
-    Lower,
-    Upper,
 }
 
 /// An invalid mapping rule. The message quotes the invalid part.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct InvalidRule(String);
+pub struct InvalidRule(pub(crate) String);
 
 impl Default for PrincipalMapping {
     /// The single rule `DEFAULT`, which keeps names unchanged.
@@ -97,23 +78,16 @@ impl PrincipalMapping {
 
 impl Rule {
     fn apply(&self, name: &str) -> Option<String> {
-        let Rule::Replace {
-            whole,
-            part,
-            replacement,
-            case,
-        } = self
-        else {
-            return Some(name.to_owned());
-        };
-        whole.is_match(name).then(|| {
-            let replaced = part.replace_all(name, |found: &Captures<'_>| fill(replacement, found));
-            match case {
-                Case::Unchanged => replaced.into_owned(),
-                Case::Lower => replaced.to_lowercase(),
-                Case::Upper => replaced.to_uppercase(),
-            }
-        })
+        match self {
+            Rule::Default => Some(name.to_owned()),
+            Rule::Replace {
+                whole,
+                substitution,
+                case,
+            } => whole
+                .is_match(name)
+                .then(|| case.apply(substitution.apply(name))),
+        }
     }
 }
 
@@ -133,33 +107,10 @@ fn read_rule(text: &str) -> Result<(Rule, &str), InvalidRule> {
         .ok_or_else(|| invalid_rule(text))?;
     let (pattern, rest) = split_at_slash(rule).ok_or_else(|| invalid_rule(text))?;
     let (replacement, rest) = split_at_slash(rest).ok_or_else(|| invalid_rule(text))?;
-    let (case, rest) = match rest.as_bytes().first() {
-        Some(b'L') => (Case::Lower, &rest[1..]),
-        Some(b'U') => (Case::Upper, &rest[1..]),
-        _ => (Case::Unchanged, rest),
-    };
-    let invalid_pattern =
-        |why: &str| InvalidRule(format!("`{pattern}` is not a usable pattern: {why}"));
-    let translated =
-        java_regex::translate(pattern).map_err(|error| invalid_pattern(&error.to_string()))?;
-    let compile = |translated: &str| {
-        Regex::new(translated).map_err(|error| {
-            // The other lines quote the translated pattern, which the user did not write.
-            let message = error.to_string();
-            let summary = message.lines().last().unwrap_or_default();
-            invalid_pattern(summary.trim_start_matches("error: "))
-        })
-    };
-    let part = compile(&translated)?;
-    let replacement = parse_replacement(replacement, &part).map_err(|why| {
-        InvalidRule(format!(
-            "`{replacement}` is not a usable replacement: {why}"
-        ))
-    })?;
+    let (case, rest) = Case::split_off(rest);
     let rule = Rule::Replace {
-        whole: compile(&format!("^(?:{translated})$"))?,
-        part,
-        replacement,
+        substitution: Substitution::new(pattern, replacement, 0)?,
+        whole: whole_pattern(pattern)?,
         case,
     };
     Ok((rule, rest))
@@ -177,68 +128,6 @@ fn split_at_slash(text: &str) -> Option<(&str, &str)> {
         }
     }
     None
-}
-
-/// Parses a replacement as Java's `Matcher` does. As in Kafka, `$2` is literal text if there is no such group.
-fn parse_replacement(text: &str, pattern: &Regex) -> Result<Vec<Piece>, &'static str> {
-    let mut pieces = Vec::new();
-    let mut has_reference = false;
-    let mut input = text.chars().peekable();
-    while let Some(next) = input.next() {
-        match next {
-            '\\' => pieces.extend(input.next().map(Piece::Literal)),
-            '$' => {
-                has_reference = true;
-                let group = read_group(&mut input, pattern)?;
-                pieces.push(group.map_or(Piece::Literal('$'), Piece::Group));
-            }
-            literal => pieces.push(Piece::Literal(literal)),
-        }
-    }
-    if has_reference && !pieces.iter().any(|piece| matches!(piece, Piece::Group(_))) {
-        return Err("the pattern has no group with that number");
-    }
-    Ok(pieces)
-}
-
-/// Reads the group reference after a `$`. A number extends as far as the pattern has such a group.
-fn read_group(
-    input: &mut Peekable<Chars<'_>>,
-    pattern: &Regex,
-) -> Result<Option<usize>, &'static str> {
-    if input.next_if_eq(&'{').is_some() {
-        let name: String = std::iter::from_fn(|| input.next_if(|next| *next != '}')).collect();
-        input.next().ok_or("`${` is not closed")?;
-        return pattern
-            .capture_names()
-            .position(|group| group == Some(name.as_str()))
-            .map(Some)
-            .ok_or("the pattern has no group with that name; define it as (?<name>...)");
-    }
-    if !input.peek().is_some_and(char::is_ascii_digit) {
-        return Err("write a group as $1 or ${name}, and a dollar sign as \\$");
-    }
-    let mut group = None;
-    while let Some(digit) = input.peek().and_then(|next| next.to_digit(10)) {
-        let longer = group.unwrap_or(0_usize) * 10 + digit as usize;
-        if longer >= pattern.captures_len() {
-            break;
-        }
-        group = Some(longer);
-        input.next();
-    }
-    Ok(group)
-}
-
-fn fill(replacement: &[Piece], found: &Captures<'_>) -> String {
-    let mut filled = String::new();
-    for piece in replacement {
-        match *piece {
-            Piece::Literal(literal) => filled.push(literal),
-            Piece::Group(group) => filled.push_str(found.get(group).map_or("", |it| it.as_str())),
-        }
-    }
-    filled
 }
 
 #[cfg(test)]

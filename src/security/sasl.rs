@@ -1,4 +1,5 @@
-//! SASL authentication (RFC 4422): state machines for both sides of PLAIN, SCRAM and OAUTHBEARER.
+//! SASL authentication (RFC 4422): state machines for both sides of PLAIN, SCRAM, OAUTHBEARER and
+//! GSSAPI.
 //!
 //! [`Exchange`] is the broker side and [`ClientExchange`] the client side; `api::sasl` and
 //! `net::login` carry their messages. Invariants: secrets are compared in constant time, no
@@ -13,6 +14,8 @@ mod client_credentials;
 mod credential_spec;
 mod jaas;
 mod jwks;
+#[doc(hidden)]
+pub mod kerberos;
 #[doc(hidden)]
 pub mod openid;
 mod plain;
@@ -32,6 +35,8 @@ pub use base64::encode as encode_base64;
 pub use bearer::{BearerRules, Denied};
 #[doc(hidden)]
 pub use claims::{ClaimRules, Requirement};
+#[doc(hidden)]
+pub use client::Credentials;
 pub use client::{ClientExchange, ClientLogin};
 #[doc(hidden)]
 pub use client_credentials::{AccessToken, ClientCredentials, token_error_code};
@@ -94,6 +99,21 @@ impl Mechanism {
             .into_iter()
             .find(|mechanism| mechanism.name() == name)
     }
+}
+
+/// Returns the name and the JAAS login module of every mechanism, including GSSAPI.
+#[doc(hidden)]
+pub fn login_modules() -> impl Iterator<Item = (&'static str, &'static str)> {
+    let others = Mechanism::ALL.map(|mechanism| (mechanism.name(), mechanism.login_module()));
+    others
+        .into_iter()
+        .chain([(kerberos::GSSAPI, kerberos::LOGIN_MODULE)])
+}
+
+/// Lists the names of all mechanisms, for a message.
+#[doc(hidden)]
+pub fn mechanism_names() -> String {
+    Vec::from_iter(login_modules().map(|(name, _)| name)).join(", ")
 }
 
 impl fmt::Display for Mechanism {

@@ -120,7 +120,7 @@ pub use crate::embedding::{
 use crate::embedding::{
     Command, InProcess, PartitionContext, StopResultSender, stop_result_channel,
 };
-use crate::handles::{Handles, LoginRules};
+use crate::handles::{Handles, LoginRules, kerberos_listeners};
 use crate::monitoring::{Monitoring, Stage};
 use crate::sites::{Ports, SiteError, Sites};
 #[doc(hidden)]
@@ -381,6 +381,7 @@ fn open(
     world: &World,
     image: &Arc<ArcSwap<Image>>,
 ) -> Result<(Arc<Tls>, Vec<Listener>, Monitoring, Sites), StartError> {
+    config.kerberos().check().map_err(errors::kerberos)?;
     let tls = Tls::load(config, world)?;
     tls.follow(image, &environment.metrics, world.clock);
     let ports = Ports {
@@ -473,6 +474,7 @@ impl Running {
     ) -> Started {
         let logins = LoginRules {
             sasl: config.sasl.listeners.clone(),
+            kerberos: kerberos_listeners(config),
             token_keys: jwks::begin(
                 config,
                 &config.listeners.open,

@@ -24,7 +24,8 @@ use milena_actors::transactions::router::TransactionRouter;
 use milena_api::authorization::Authorization;
 use milena_api::gateway::{ShareStateAccess, StaticConfig};
 use milena_api::registry_link::RegistryLink;
-use milena_api::sasl::{Authenticator, ClusterUsers, TokenKeys};
+use milena_api::sasl::{Authenticator, ClusterUsers, KerberosListener, TokenKeys};
+use milena_config::ServerConfig;
 use milena_metadata::Image;
 use milena_net::connector::Random;
 use milena_net::{Network, Shutdown};
@@ -82,9 +83,26 @@ pub(crate) struct LoginRules {
     pub sasl: BTreeMap<String, Arc<Rules>>,
     /// The keys of the listeners that accept OAuth tokens.
     pub token_keys: BTreeMap<String, Arc<TokenKeys>>,
+    /// The listeners that accept Kerberos tickets.
+    pub kerberos: BTreeMap<String, Arc<KerberosListener>>,
+}
+
+/// Creates the state of each listener that enables GSSAPI.
+pub(crate) fn kerberos_listeners(config: &ServerConfig) -> BTreeMap<String, Arc<KerberosListener>> {
+    let listeners = config.kerberos().listeners.into_iter();
+    listeners
+        .map(|(name, (service, lifetime_ms))| {
+            (name, Arc::new(KerberosListener::new(service, lifetime_ms)))
+        })
+        .collect_tree()
 }
 
 impl LoginRules {
+    /// Whether Kerberos is the only login, which the HTTP services do not accept.
+    pub(crate) fn is_kerberos_only(&self) -> bool {
+        !self.sasl.is_empty() && self.sasl.values().all(|rules| rules.mechanisms.is_empty())
+    }
+
     /// Creates an authenticator for each listener, for the current thread.
     pub(crate) fn authenticators(&self, handles: &Handles) -> BTreeMap<String, Rc<Authenticator>> {
         let facts = &handles.facts;
@@ -107,6 +125,7 @@ impl LoginRules {
                 };
                 let authenticator = Authenticator {
                     rules: Arc::clone(rules),
+                    kerberos: self.kerberos.get(listener).cloned(),
                     users: Box::new(users),
                     clock,
                     random: Arc::clone(&handles.random),

@@ -8,11 +8,15 @@ use std::time::Duration;
 use bytes::{BufMut, Bytes, BytesMut};
 use tokio::time::Instant;
 
+use super::KerberosListener;
 use crate::connection::Connection;
 use crate::{audit, dispatch, handler, table};
 use milena_actors::runtime::clock::Clock;
-use milena_net::Reply;
-use milena_security::sasl::{Exchange, Login, Mechanism, Refused, Rules, Step, Users};
+use milena_net::{LocalBoxFuture, Reply};
+use milena_security::Principal;
+use milena_security::identity::Groups;
+use milena_security::sasl::kerberos::{GSSAPI, KerberosError, KerberosServer};
+use milena_security::sasl::{self, Login, Rules, Step, Users};
 use milena_wire::message;
 use milena_wire::model::ErrorCode;
 use milena_wire::protocol::messages::{
@@ -23,11 +27,15 @@ use milena_wire::protocol::{RequestHead, Response, api_key, encode_response, par
 
 /// The minimum time between two authentications on one connection, as in Kafka.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(1);
+/// The first byte of a GSSAPI token (RFC 2743). No API key starts with it.
+const GSSAPI_TAG: u8 = 0x60;
 
 /// The SASL configuration that all connections of a listener share.
 pub struct Authenticator {
     /// The enabled mechanisms, session lifetimes and limits.
     pub rules: Arc<Rules>,
+    /// Present if GSSAPI is enabled too.
+    pub kerberos: Option<Arc<KerberosListener>>,
     /// The source of credentials.
     pub users: Box<dyn Users>,
     pub clock: Clock,
@@ -35,11 +43,108 @@ pub struct Authenticator {
     pub random: Arc<dyn Fn() -> [u8; 16] + Send + Sync>,
 }
 
+impl Authenticator {
+    /// Starts an exchange, if the mechanism is enabled.
+    fn begin(&self, mechanism: &str) -> Option<Exchange> {
+        match &self.kerberos {
+            Some(listener) if mechanism == GSSAPI => Some(Exchange::Ticket(Arc::clone(listener))),
+            _ => Some(Exchange::Secret(sasl::Exchange::begin(
+                self.rules.find(mechanism)?,
+            ))),
+        }
+    }
+
+    fn mechanisms(&self) -> impl Iterator<Item = &'static str> {
+        let others = self
+            .rules
+            .mechanisms
+            .iter()
+            .map(|(mechanism, _)| mechanism.name());
+        self.kerberos.iter().map(|_| GSSAPI).chain(others)
+    }
+
+    fn lifetime_ms(&self, exchange: &Exchange, login: &Login) -> Option<u64> {
+        match exchange {
+            Exchange::Secret(exchange) => {
+                self.rules
+                    .lifetime_ms(exchange.mechanism(), login, self.clock.wall().0)
+            }
+            _ => self.kerberos.as_ref()?.lifetime_ms,
+        }
+    }
+}
+
+/// The exchange of any mechanism.
+enum Exchange {
+    /// PLAIN, SCRAM or OAUTHBEARER.
+    Secret(sasl::Exchange),
+    /// GSSAPI, until the client's ticket is verified.
+    Ticket(Arc<KerberosListener>),
+    Kerberos(KerberosServer),
+}
+
+impl Exchange {
+    fn mechanism(&self) -> &'static str {
+        match self {
+            Exchange::Secret(exchange) => exchange.mechanism().name(),
+            _ => GSSAPI,
+        }
+    }
+
+    fn claimed(&self) -> Option<&Principal> {
+        match self {
+            Exchange::Secret(exchange) => exchange.claimed(),
+            Exchange::Ticket(_) => None,
+            Exchange::Kerberos(exchange) => Some(exchange.user()),
+        }
+    }
+
+    fn groups(&self) -> &Groups {
+        match self {
+            Exchange::Secret(exchange) => exchange.groups(),
+            _ => Groups::NONE,
+        }
+    }
+}
+
+/// An exchange in progress. A re-authenticating client must keep its principal.
+struct Attempt {
+    exchange: Exchange,
+    /// The messages are raw frames, not SaslAuthenticate requests (SaslHandshake v0, or none).
+    is_raw: bool,
+    before: Option<SaslLogin>,
+}
+
+/// Why an exchange ends without a login.
+struct Failure {
+    reason: String,
+    /// Whether a retry would fail too. Clients stop retrying when they receive an error code.
+    is_definite: bool,
+}
+
+impl From<String> for Failure {
+    fn from(reason: String) -> Failure {
+        Failure {
+            reason,
+            is_definite: true,
+        }
+    }
+}
+
+impl From<KerberosError> for Failure {
+    fn from(error: KerberosError) -> Failure {
+        Failure {
+            reason: error.to_string(),
+            is_definite: matches!(error, KerberosError::Rejected(_)),
+        }
+    }
+}
+
 /// A successful authentication.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct SaslLogin {
     login: Login,
-    mechanism: Mechanism,
+    mechanism: &'static str,
 }
 
 /// The session's decision about a frame.
@@ -47,26 +152,21 @@ pub(super) enum FrameAction {
     /// Passes the frame to the inner service.
     Passed(Bytes),
     Reply(Reply),
-    /// Authentication failed. The reply is sent after the delay.
-    Failed(Reply, Duration),
+    /// The reply waits for the verification of a ticket, or for the delay after a failure.
+    Later(LocalBoxFuture<'static, Reply>),
 }
 
 enum State {
     /// Expects SaslHandshake.
     New,
-    /// Expects the next message of the mechanism. A re-authenticating client must keep its
-    /// principal.
-    Exchanging {
-        exchange: Exchange,
-        /// The messages are raw frames, not SaslAuthenticate requests (SaslHandshake v0).
-        is_raw: bool,
-        before: Option<SaslLogin>,
-    },
+    /// Expects the next message of the mechanism.
+    Exchanging(Attempt),
     Authenticated {
         entered: SaslLogin,
         since: Instant,
         until: Option<Instant>,
     },
+    /// Also the state while a ticket is being verified.
     Refused {
         /// The failure was in a re-authentication.
         was_authenticated: bool,
@@ -103,8 +203,8 @@ impl Session {
         }
     }
 
-    pub(super) fn suspend(self) -> MovedLogin {
-        MovedLogin(self.state.into_inner())
+    pub(super) fn suspend(&self) -> MovedLogin {
+        MovedLogin(self.state.replace(State::New))
     }
 
     pub(super) fn resume(&self, login: MovedLogin) {
@@ -120,7 +220,7 @@ impl Session {
     pub(super) fn is_new(&self) -> bool {
         match &*self.state.borrow() {
             State::Authenticated { .. } => false,
-            State::Exchanging { before, .. } => before.is_none(),
+            State::Exchanging(attempt) => attempt.before.is_none(),
             State::Refused { was_authenticated } => !was_authenticated,
             State::New => true,
         }
@@ -130,7 +230,7 @@ impl Session {
     pub(super) fn speaks_kafka(&self) -> bool {
         !matches!(
             &*self.state.borrow(),
-            State::Exchanging { is_raw: true, .. }
+            State::Exchanging(Attempt { is_raw: true, .. })
         )
     }
 
@@ -140,8 +240,19 @@ impl Session {
     }
 
     /// Processes a frame and advances the state.
-    pub(super) fn take(&self, frame: Bytes) -> FrameAction {
+    pub(super) fn take(self: &Rc<Session>, frame: Bytes) -> FrameAction {
         let mut state = self.state.borrow_mut();
+        // Some clients, such as sarama, send a Kerberos ticket without a handshake.
+        if matches!(*state, State::New)
+            && frame.first() == Some(&GSSAPI_TAG)
+            && let Some(exchange) = self.authenticator.begin(GSSAPI)
+        {
+            *state = State::Exchanging(Attempt {
+                exchange,
+                is_raw: true,
+                before: None,
+            });
+        }
         let now = Instant::now();
         let key = frame.first_chunk().map(|key| i16::from_be_bytes(*key));
         let before = match &*state {
@@ -161,11 +272,12 @@ impl Session {
                 let reason = "the SASL session expired and the client did not re-authenticate (connections.max.reauth.ms)";
                 return FrameAction::Reply(Reply::Close(reason.to_owned()));
             }
-            State::Exchanging { before, .. } => {
-                let was_authenticated = before.is_some();
+            State::Exchanging(attempt) => {
+                let was_authenticated = attempt.before.is_some();
                 let exchanging =
                     std::mem::replace(&mut *state, State::Refused { was_authenticated });
-                return self.continue_exchange(&mut state, exchanging, frame, now);
+                drop(state);
+                return self.continue_exchange(exchanging, frame);
             }
             State::Refused { .. } => {
                 let reason = "the client sent a request after its authentication failed";
@@ -184,8 +296,16 @@ impl Session {
     }
 
     fn fail(&self, reply: Reply) -> FrameAction {
+        FrameAction::Later(self.delay(reply))
+    }
+
+    /// Delays the reply to a failure, which slows down password guessing.
+    fn delay(&self, reply: Reply) -> LocalBoxFuture<'static, Reply> {
         let delay = Duration::from_millis(self.authenticator.rules.failure_delay_ms);
-        FrameAction::Failed(reply, delay)
+        Box::pin(async move {
+            tokio::time::sleep(delay).await;
+            reply
+        })
     }
 
     /// Processes a SaslHandshake. Any other request is an error.
@@ -193,15 +313,15 @@ impl Session {
         let head = read(frame, api_key::SASL_HANDSHAKE)?;
         self.connection
             .note_client(head.client_id.as_deref().unwrap_or_default());
-        let rules = &self.authenticator.rules;
         let request: SaslHandshakeRequest = handler::decode(head.clone())?;
-        let names = rules.mechanisms.iter();
         let mut response = message!(SaslHandshakeResponse {
-            mechanisms: names.map(|(one, _)| one.name().into()).collect(),
+            mechanisms: self.authenticator.mechanisms().map(Into::into).collect(),
         });
-        let found = rules.find(&request.mechanism);
-        let found = found.filter(|found| before.as_ref().is_none_or(|b| b.mechanism == *found));
-        let Some(mechanism) = found else {
+        let is_unchanged = before
+            .as_ref()
+            .is_none_or(|before| *before.mechanism == *request.mechanism);
+        let found = self.authenticator.begin(&request.mechanism);
+        let Some(exchange) = found.filter(|_| is_unchanged) else {
             response.error_code = ErrorCode::UnsupportedSaslMechanism.code();
             let reason = match before {
                 Some(before) => format!(
@@ -215,46 +335,30 @@ impl Session {
             };
             return Err(refuse(&head, &response, reason));
         };
-        let next = State::Exchanging {
-            exchange: Exchange::begin(mechanism),
+        let next = State::Exchanging(Attempt {
+            exchange,
             is_raw: head.api_version == 0,
             before,
-        };
+        });
         Ok((next, respond(&head, &response)))
     }
 
-    fn audit(&self, exchange: &Exchange, step: &Result<Step, String>) {
+    fn audit(&self, exchange: &Exchange, step: &Result<Step, Failure>) {
         let (principal, error) = match step {
             Ok(Step::Challenge(_)) => return,
             Ok(Step::Done(_, login)) => (Some(&login.principal), None),
-            Err(why) => (exchange.claimed(), Some(why.as_str())),
+            Err(failure) => (exchange.claimed(), Some(failure.reason.as_str())),
         };
-        audit::login(
-            &self.connection,
-            exchange.mechanism().name(),
-            principal,
-            error,
-        );
+        audit::login(&self.connection, exchange.mechanism(), principal, error);
     }
 
-    /// Processes the next message of an exchange. The caller has set `state` to failed, and only
+    /// Processes the next message of an exchange. The caller has set the state to failed, and only
     /// success changes it.
-    fn continue_exchange(
-        &self,
-        state: &mut State,
-        exchanging: State,
-        frame: Bytes,
-        now: Instant,
-    ) -> FrameAction {
-        let State::Exchanging {
-            mut exchange,
-            is_raw,
-            before,
-        } = exchanging
-        else {
+    fn continue_exchange(self: &Rc<Session>, exchanging: State, frame: Bytes) -> FrameAction {
+        let State::Exchanging(mut attempt) = exchanging else {
             return FrameAction::Reply(Reply::Close("no SASL exchange is in progress".to_owned()));
         };
-        let (head, message) = if is_raw {
+        let (head, message) = if attempt.is_raw {
             (None, frame)
         } else {
             match read_token(frame) {
@@ -262,50 +366,78 @@ impl Session {
                 Err(reply) => return self.fail(reply),
             }
         };
-        let rules = &self.authenticator.rules;
-        let Authenticator { users, clock, .. } = &*self.authenticator;
-        let mechanism = exchange.mechanism();
-        let step = exchange.answer(
-            &message,
+        let Authenticator {
             rules,
-            users.as_ref(),
-            (self.authenticator.random)(),
-        );
-        let step = step.map_err(|refused: Refused| refused.to_string());
-        let step = step.and_then(|step| check_same_principal(step, before.as_ref()));
-        self.audit(&exchange, &step);
+            users,
+            random,
+            ..
+        } = &*self.authenticator;
+        let step = match &mut attempt.exchange {
+            Exchange::Secret(exchange) => exchange
+                .answer(&message, rules, users.as_ref(), random())
+                .map_err(|refused| refused.to_string().into()),
+            Exchange::Kerberos(exchange) => exchange.answer(&message).map_err(Failure::from),
+            Exchange::Ticket(listener) => {
+                let (listener, session) = (Arc::clone(listener), Rc::clone(self));
+                return FrameAction::Later(Box::pin(async move {
+                    let step = listener.begin(&message).await.map(|(exchange, challenge)| {
+                        attempt.exchange = Exchange::Kerberos(exchange);
+                        Step::Challenge(challenge)
+                    });
+                    match session.advance(attempt, head, step.map_err(Failure::from)) {
+                        Ok(reply) => reply,
+                        Err(reply) => session.delay(reply).await,
+                    }
+                }));
+            }
+        };
+        match self.advance(attempt, head, step) {
+            Ok(reply) => FrameAction::Reply(reply),
+            Err(reply) => self.fail(reply),
+        }
+    }
+
+    /// Applies the result of a message. The error is the reply to a failure.
+    fn advance(
+        &self,
+        attempt: Attempt,
+        head: Option<RequestHead>,
+        step: Result<Step, Failure>,
+    ) -> Result<Reply, Reply> {
+        let step = step.and_then(|step| Ok(check_same_principal(step, attempt.before.as_ref())?));
+        self.audit(&attempt.exchange, &step);
+        let mechanism = attempt.exchange.mechanism();
         match step {
             Ok(Step::Challenge(bytes)) => {
-                *state = State::Exchanging {
-                    exchange,
-                    is_raw,
-                    before,
-                };
-                FrameAction::Reply(encode_message(head.as_ref(), bytes, 0))
+                self.state.replace(State::Exchanging(attempt));
+                Ok(encode_message(head.as_ref(), bytes, 0))
             }
             Ok(Step::Done(bytes, login)) => {
-                let lifetime_ms = rules.lifetime_ms(mechanism, &login, clock.wall().0);
-                self.connection.log_in(&login, exchange.groups());
-                let entered = SaslLogin { login, mechanism };
-                let until = lifetime_ms.and_then(|ms| now.checked_add(Duration::from_millis(ms)));
-                *state = State::Authenticated {
-                    entered,
-                    since: now,
-                    until,
-                };
-                FrameAction::Reply(encode_message(
+                let lifetime_ms = self.authenticator.lifetime_ms(&attempt.exchange, &login);
+                self.connection.log_in(&login, attempt.exchange.groups());
+                let since = Instant::now();
+                self.state.replace(State::Authenticated {
+                    entered: SaslLogin { login, mechanism },
+                    since,
+                    until: lifetime_ms.and_then(|ms| since.checked_add(Duration::from_millis(ms))),
+                });
+                // The last message of GSSAPI is the client's.
+                if attempt.is_raw && mechanism == GSSAPI {
+                    return Ok(Reply::Silent);
+                }
+                Ok(encode_message(
                     head.as_ref(),
                     bytes,
                     lifetime_ms.unwrap_or(0),
                 ))
             }
-            Err(why) => {
-                let reason = format!("authentication by {mechanism} failed: {why}");
+            Err(failure) => {
+                let reason = format!("authentication by {mechanism} failed: {}", failure.reason);
                 let response = message!(SaslAuthenticateResponse {
                     error_code: ErrorCode::SaslAuthenticationFailed.code(),
                     error_message: Some(reason.as_str().into()),
                 });
-                self.fail(match head {
+                Err(match head.filter(|_| failure.is_definite) {
                     Some(head) => refuse(&head, &response, reason),
                     None => Reply::Close(reason),
                 })

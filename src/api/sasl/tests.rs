@@ -5,7 +5,9 @@ use proptest::prelude::*;
 use super::*;
 use crate::dispatch::Dispatcher;
 use crate::tests::fixture::Fixture;
+use milena_net::kerberos::{Accepting, Acceptor};
 use milena_security::ScramMechanism;
+use milena_security::sasl::kerberos::{AcceptedTicket, KerberosError, NameRules};
 use milena_security::sasl::{ClientExchange, ClientLogin, Jaas, Mechanism, PlainUsers, Rules};
 use milena_wire::message;
 use milena_wire::protocol::messages::{
@@ -22,6 +24,18 @@ struct Client {
 
 impl Client {
     fn new() -> Client {
+        Client::with(None)
+    }
+
+    fn with_kerberos() -> Client {
+        Client::with(Some(KerberosListener {
+            acceptor: Box::new(NamesAsTickets),
+            rules: NameRules::read("DEFAULT").unwrap(),
+            lifetime_ms: Some(7000),
+        }))
+    }
+
+    fn with(kerberos: Option<KerberosListener>) -> Client {
         let fixture = Fixture::new();
         let jaas = r#"PlainLoginModule required user_alice="secret" user_bob="secret";"#;
         let rules = Rules {
@@ -35,6 +49,7 @@ impl Client {
         };
         let authenticator = Authenticator {
             rules: rules.into(),
+            kerberos: kerberos.map(Into::into),
             users: Box::new(NoUsers),
             clock: fixture.gateway.data.clock,
             random: std::sync::Arc::new(|| [5; 16]),
@@ -219,4 +234,77 @@ async fn handshake_version_0_is_followed_by_raw_sasl_messages() {
     assert!(challenge[4..].starts_with(b"r="));
     let end = client.service.call(Bytes::from_static(b"c=biws")).await;
     assert!(matches!(end, Reply::Close(_)));
+}
+
+/// Takes a token's text after the tag for the client's principal.
+struct NamesAsTickets;
+
+impl Acceptor for NamesAsTickets {
+    fn accept(&self, token: Vec<u8>) -> Accepting<'_> {
+        Box::pin(async move {
+            tokio::task::yield_now().await;
+            match str::from_utf8(&token[1..]).unwrap() {
+                "busy" => Err(KerberosError::Unavailable("overloaded".to_owned())),
+                client => Ok(AcceptedTicket::without_cryptography(client, b"")),
+            }
+        })
+    }
+}
+
+const NO_LAYER: &[u8] = b"signed \x01\0\0\0";
+
+#[tokio::test(start_paused = true)]
+async fn a_kerberos_user_logs_in_and_must_keep_its_principal() {
+    let client = Client::with_kerberos();
+    assert_eq!(
+        client.handshake(1, "GSSAPI").await,
+        (0, "GSSAPI,PLAIN,SCRAM-SHA-256".to_owned())
+    );
+    assert_eq!(client.authenticate(b"\x60alice@TEST").await, (0, 0));
+    assert!(client.service.awaits_login());
+    assert_eq!(client.authenticate(NO_LAYER).await, (0, 7000));
+    assert_eq!(&*client.connection.principal().name, "alice");
+    assert!(client.is_served().await);
+
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    assert_eq!(client.handshake(1, "GSSAPI").await.0, 0);
+    assert_eq!(client.authenticate(b"\x60bob@TEST").await, (0, 0));
+    assert_eq!(client.authenticate(NO_LAYER).await, (58, 0));
+    assert!(!client.is_served().await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_ticket_without_a_handshake_is_accepted_only_with_kerberos() {
+    let ticket = Bytes::from_static(b"\x60alice@TEST");
+    assert!(matches!(
+        Client::new().service.call(ticket.clone()).await,
+        Reply::Close(_)
+    ));
+    assert_eq!(Client::new().handshake(1, "GSSAPI").await.0, 33);
+
+    let client = Client::with_kerberos();
+    assert!(matches!(
+        client.service.call(ticket).await,
+        Reply::Respond(_)
+    ));
+    assert!(matches!(
+        client.service.call(NO_LAYER.into()).await,
+        Reply::Silent
+    ));
+    assert!(client.is_served().await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_definite_kerberos_failure_has_an_error_code() {
+    let client = Client::with_kerberos();
+    client.handshake(1, "GSSAPI").await;
+    assert_eq!(client.authenticate(b"\x60alice@OTHER").await, (58, 0));
+    assert!(!client.is_served().await);
+
+    let client = Client::with_kerberos();
+    client.handshake(1, "GSSAPI").await;
+    let request = message!(SaslAuthenticateRequest {
+        auth_bytes: b"\x60busy".to_vec().into()
+    });
+    assert!(matches!(client.send(2, request).await, Reply::Close(_)));
 }

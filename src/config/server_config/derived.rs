@@ -9,6 +9,7 @@ use crate::error::ConfigError;
 use crate::listeners::SecurityProtocol;
 use crate::registry::{self, RegistryConfig};
 use crate::roles::Roles;
+use crate::sasl::kerberos::{self, KerberosConfig};
 use crate::{object_store, tls};
 use milena_metadata::ConfigValues;
 use milena_net::tls::{TlsError, TlsSettings};
@@ -55,6 +56,13 @@ impl ServerConfig {
             .ok()
             .flatten();
         console.filter(|_| self.is_broker())
+    }
+
+    /// Returns the Kerberos settings.
+    #[doc(hidden)]
+    pub fn kerberos(&self) -> KerberosConfig {
+        // Loading the configuration has reported any error.
+        kerberos::read(&self.values, &self.listeners).unwrap_or_default()
     }
 
     /// Returns the settings of the schema registry, if this node serves it.

@@ -53,6 +53,9 @@ pub(crate) async fn serve(cx: &Context, headers: &HeaderMap, is_post: bool) -> R
     if !cx.state.settings.requires_login || (cx.session.is_some() && !is_post) {
         return response::redirect(next);
     }
+    if cx.state.settings.is_kerberos_only {
+        return response::html(StatusCode::FORBIDDEN, kerberos_only());
+    }
     if !is_post {
         return page(cx, next, None);
     }
@@ -108,6 +111,18 @@ pub(crate) fn sign_out(cx: &Context, headers: &HeaderMap) -> Response<Body> {
 pub(super) fn page(cx: &Context, next: &str, error: Option<&PageError>) -> Response<Body> {
     let status = error.map_or(StatusCode::OK, PageError::status);
     response::html(status, form(cx, next, error))
+}
+
+fn kerberos_only() -> Markup {
+    let body = html! { main.login {
+        p.brand { img src="/assets/logo.svg" alt="" width="36" height="36"; "Milena" }
+        div.card.form {
+            h1 { "Sign-in is not available" }
+            p.notice.bad role="alert" { "Kerberos is the only login of this broker, and the console does not accept it." }
+            p.muted { "Add SCRAM-SHA-256, PLAIN or OAUTHBEARER to " code { "sasl.enabled.mechanisms" } "." }
+        }
+    } };
+    layout::document("Sign in", &body)
 }
 
 fn form(cx: &Context, next: &str, error: Option<&PageError>) -> Markup {

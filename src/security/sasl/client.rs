@@ -3,6 +3,7 @@
 use std::fmt;
 
 use super::client_credentials::initial_response;
+use super::kerberos::{GSSAPI, KerberosLogin};
 use super::scram::{ScramClient, ScramProof, new_nonce};
 use super::{ClientCredentials, Jaas, Mechanism, plain};
 
@@ -95,14 +96,35 @@ impl Mechanism {
     /// # Errors
     /// If it names another module.
     pub fn judge(self, jaas: &Jaas) -> Result<(), String> {
-        let module = self.login_module();
-        if jaas.module == module {
-            return Ok(());
+        jaas.check_module(self.name(), self.login_module())
+    }
+}
+
+/// What a client logs in with, for any mechanism.
+#[derive(Clone, PartialEq, Eq)]
+pub enum Credentials {
+    /// A password or an OAuth client.
+    Secret(ClientLogin),
+    /// A keytab or a ticket cache.
+    Kerberos(KerberosLogin),
+}
+
+impl Credentials {
+    /// Returns the SASL name of the mechanism.
+    pub fn mechanism(&self) -> &'static str {
+        match self {
+            Credentials::Secret(login) => login.mechanism.name(),
+            Credentials::Kerberos(_) => GSSAPI,
         }
-        Err(format!(
-            "sasl.jaas.config names {}, but {self} requires {module}",
-            jaas.module
-        ))
+    }
+}
+
+impl fmt::Debug for Credentials {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Credentials::Secret(login) => login.fmt(f),
+            Credentials::Kerberos(login) => write!(f, "{login}"),
+        }
     }
 }
 

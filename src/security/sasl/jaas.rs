@@ -66,6 +66,17 @@ impl Jaas {
         self.options.get(name).map(String::as_str)
     }
 
+    /// Checks that this is the login module of a mechanism.
+    pub(super) fn check_module(&self, mechanism: &str, module: &str) -> Result<(), String> {
+        if self.module == module {
+            return Ok(());
+        }
+        Err(format!(
+            "sasl.jaas.config names {}, but {mechanism} requires {module}",
+            self.module
+        ))
+    }
+
     /// Returns a value for `sasl.jaas.config` that parses to this module. It contains the passwords.
     #[doc(hidden)]
     pub fn to_config_value(&self) -> String {

@@ -5,10 +5,13 @@
 //! appear neither in `Debug` output nor in an error.
 
 use core::net::IpAddr;
+use std::collections::BTreeSet;
 use std::fmt;
 
 use ring::digest::{SHA256, digest};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
+
+use serde_json::Value;
 
 use super::base64::{encode, encode_url};
 use super::bearer;
@@ -100,6 +103,33 @@ impl Attempt {
 
     fn derive(&self, purpose: &str) -> String {
         sha256(&format!("{purpose} {}", self.secret))
+    }
+}
+
+/// The claims that every ID token of one sign-in must share (OpenID Connect Core 1.0, 12.2).
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SignInClaims {
+    issuer: Value,
+    subject: Value,
+    /// Sorted, so that neither their order nor a single one without an array is a difference.
+    audiences: BTreeSet<String>,
+    party: Value,
+}
+
+impl SignInClaims {
+    /// Reads the claims, without validating the token.
+    pub fn of(id_token: &str) -> Option<SignInClaims> {
+        let claims = id_token.split('.').nth(1).and_then(bearer::json)?;
+        let audience = &claims["aud"];
+        let audiences = audience
+            .as_array()
+            .map_or(std::slice::from_ref(audience), Vec::as_slice);
+        Some(SignInClaims {
+            issuer: claims["iss"].clone(),
+            subject: claims["sub"].clone(),
+            audiences: audiences.iter().map(Value::to_string).collect(),
+            party: claims["azp"].clone(),
+        })
     }
 }
 

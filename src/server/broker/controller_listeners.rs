@@ -14,6 +14,7 @@ use super::connection_acceptor::AcceptorParts;
 use super::guards::Guards;
 use super::tls::Tls;
 use super::{Environment, StartError, World, connection_acceptor, listeners};
+use crate::handles::kerberos_listeners;
 use crate::tasks::jwks;
 use milena_actors::log_dir::setup::{ConfiguredDirectories, find_cluster};
 use milena_actors::runtime::compute_threads::ComputeThreads;
@@ -214,6 +215,7 @@ fn listen(
         &world.outside,
         &shutdown,
     );
+    let kerberos = kerberos_listeners(config);
     let gateway = watch::Sender::new(None);
     let accept = |(named, listener): (&ListenerConfig, Listener)| {
         let tls = tls.acceptor(&named.name);
@@ -223,6 +225,7 @@ fn listen(
         let authenticator = rules.map(|rules| {
             Rc::new(Authenticator {
                 rules,
+                kerberos: kerberos.get(&named.name).cloned(),
                 users: Box::new(ControllerUsers {
                     bearers: token_keys.get(&named.name).cloned(),
                     clock,

@@ -44,6 +44,14 @@ pub enum StartError {
     NoSystem,
 }
 
+/// Reports unusable Kerberos settings. The released enums have no variant of their own for that.
+pub(super) fn kerberos((listener, reason): (&str, String)) -> StartError {
+    StartError::Listener {
+        listener: listener.to_owned(),
+        source: NetError::Tls(milena_net::tls::TlsError::Setting(reason)),
+    }
+}
+
 /// Returns advice for a bind error. TLS errors contain their own.
 fn advice(error: &NetError) -> &'static str {
     match error {

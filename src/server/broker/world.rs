@@ -17,7 +17,8 @@ use milena_api::faults::NodeFaults;
 use milena_config::ServerConfig;
 use milena_metadata::MetadataRecord;
 use milena_net::{Network, NodeIdentity, NodeNetwork, SaslNetwork, SystemNetwork};
-use milena_security::sasl::ClientLogin;
+use milena_security::sasl::kerberos::KerberosLogin;
+use milena_security::sasl::{ClientLogin, Credentials};
 use milena_tier::ObjectStore;
 use milena_wire::model::Uuid;
 
@@ -122,7 +123,11 @@ impl World {
         config: &ServerConfig,
         environment: &Environment,
     ) -> Arc<dyn Network> {
-        self.logging_in(config.sasl.inter_broker.clone(), environment)
+        self.logging_in(
+            config.sasl.inter_broker.clone(),
+            config.kerberos().inter_broker,
+            environment,
+        )
     }
 
     /// Returns the network for connections to controllers, with SASL if their listener requires it.
@@ -131,19 +136,25 @@ impl World {
         config: &ServerConfig,
         environment: &Environment,
     ) -> Arc<dyn Network> {
-        self.logging_in(config.sasl.controller.clone(), environment)
+        self.logging_in(
+            config.sasl.controller.clone(),
+            config.kerberos().controller,
+            environment,
+        )
     }
 
     fn logging_in(
         &self,
-        login: Option<ClientLogin>,
+        secret: Option<ClientLogin>,
+        kerberos: Option<(String, KerberosLogin)>,
         environment: &Environment,
     ) -> Arc<dyn Network> {
         let network = Arc::clone(&self.network);
-        match login {
+        let kerberos = kerberos.map(|(_, login)| Credentials::Kerberos(login));
+        match secret.map(Credentials::Secret).or(kerberos) {
             Some(login) => {
                 let random = Arc::clone(&environment.random);
-                let network = SaslNetwork::over(network, login, random);
+                let network = SaslNetwork::with_credentials(network, login, random);
                 Arc::new(network.with_issuer_network(Arc::clone(&self.outside)))
             }
             None => network,

@@ -36,6 +36,7 @@ pub(super) struct Access {
     names: Names,
     endpoint: ApiEndpoint,
     logins: Logins,
+    is_kerberos_only: bool,
     cache: RefCell<LoginCache>,
     throttle: RefCell<LoginThrottle>,
     authorization: Option<Arc<Authorization>>,
@@ -101,6 +102,7 @@ impl Access {
             names,
             endpoint: endpoint.clone(),
             logins: Logins(logins.authenticators(handles)),
+            is_kerberos_only: logins.is_kerberos_only(),
             cache: RefCell::default(),
             throttle: RefCell::default(),
             authorization: handles.authorization.clone(),
@@ -145,13 +147,20 @@ impl Access {
             .headers
             .get(AUTHORIZATION)
             .and_then(|header| header.to_str().ok());
-        if let Some(header) = header.filter(|_| !self.logins.0.is_empty()) {
+        if let Some(header) = header.filter(|_| !self.logins.0.is_empty() && !self.is_kerberos_only)
+        {
             return self.log_in(header, peer);
         }
         let anonymous = Principal::anonymous();
         match head.extensions.get::<Principal>() {
             Some(certified) if *certified != anonymous => {
                 Ok(identity(certified, Groups::NONE, peer))
+            }
+            _ if self.is_kerberos_only => {
+                let message = format!(
+                    "Kerberos is the only login of this broker, and {purpose} does not accept it. Add SCRAM-SHA-256, PLAIN or OAUTHBEARER to sasl.enabled.mechanisms."
+                );
+                Err(reject(StatusCode::FORBIDDEN, message))
             }
             _ if self.endpoint.requires_login => {
                 let message =

@@ -73,6 +73,7 @@ pub(super) fn start(
             audit: handles.audit.clone(),
             is_read_only: config.is_read_only,
             requires_login: config.requires_login,
+            is_kerberos_only: logins.is_kerberos_only(),
             is_https: config.https != Https::Off,
             host_names: config.host_names,
         };

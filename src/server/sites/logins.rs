@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use milena_api::sasl::Authenticator;
 use milena_console::Login;
 use milena_security::identity::Groups;
+use milena_security::sasl::openid::SignInClaims;
 use milena_security::sasl::{self, ClientExchange, ClientLogin, Exchange, Mechanism, Step};
 use milena_wire::model::Timestamp;
 
@@ -30,6 +31,8 @@ struct Credential {
     refresh_token: Option<String>,
     /// The lifetime of the ID token, if the listener has accepted only that.
     id_token_ms: Option<i64>,
+    /// The claims of the first ID token.
+    claims: Option<SignInClaims>,
 }
 
 /// What a provider's tokens have established.
@@ -58,6 +61,7 @@ impl SignOn {
         self,
         listener: &str,
         refresh_token: Option<String>,
+        claims: Option<SignInClaims>,
         now: Timestamp,
     ) -> Login {
         let (accepted, groups) = self.accepted;
@@ -67,6 +71,7 @@ impl SignOn {
             mechanism: Mechanism::OauthBearer.name().to_owned(),
             expires_ms: accepted.expires_ms,
             refresh_token,
+            claims,
             id_token_ms: accepted
                 .expires_ms
                 .filter(|_| self.is_by_id_token)
@@ -82,10 +87,13 @@ impl SignOn {
     }
 }
 
-pub(super) fn refresh_token(login: &Login) -> Option<String> {
-    serde_json::from_slice::<Credential>(&login.credential)
-        .ok()?
-        .refresh_token
+/// Returns the refresh token of a single sign-on, and the claims of its first ID token.
+pub(super) fn renewal(login: &Login) -> (String, Option<SignInClaims>) {
+    let credential = serde_json::from_slice::<Credential>(&login.credential).unwrap_or_default();
+    (
+        credential.refresh_token.unwrap_or_default(),
+        credential.claims,
+    )
 }
 
 /// The authenticators of the SASL client listeners, by listener name.

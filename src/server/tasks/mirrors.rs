@@ -97,6 +97,7 @@ pub(crate) fn start(
             random: Arc::clone(&handles.random),
             clock: handles.clock,
             response_bytes_max: file.read(key!("socket.request.max.bytes")),
+            keytabs: Some(file.list(key!("milena.mirror.kerberos.keytabs"))),
             aws_credentials: file.list(key!("milena.mirror.aws.credentials")),
         },
         tables,

@@ -90,6 +90,9 @@ pub(super) const KEYS: &[ConfigKey] = &[
     list("milena.mirror.aws.credentials", "")
         .doc("The sources of this broker's AWS credentials with which mirrors may log in to Amazon MSK: `environment`, `web-identity`, `container` or `instance`. Whoever may create a mirror can then act as that identity towards MSK.")
         .deviates(MILENA_SPECIFIC),
+    list("milena.mirror.kerberos.keytabs", "")
+        .doc("The paths of the keytabs on this broker with which mirrors may log in to their sources. Whoever may create a mirror can then act as any principal in them.")
+        .deviates(MILENA_SPECIFIC),
     boolean("follower.fetch.last.tiered.offset.enable", "false")
         .cluster_wide()
         .doc("Whether an empty follower starts replicating after the last offset in remote storage.")

@@ -6,8 +6,6 @@ use super::entry::{
 };
 use crate::config_key::{ConfigKey, ConfigType};
 
-const NO_KERBEROS: &str = "Without effect: Kerberos is not supported.";
-
 pub(super) const KEYS: &[ConfigKey] = &[
     string("authorizer.class.name", "")
         .doc("The authorizer. If empty, every client may perform every operation; `org.apache.kafka.metadata.authorizer.StandardAuthorizer` enforces the cluster's ACLs.")
@@ -37,8 +35,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .doc("How often expired delegation tokens are removed, in milliseconds."),
     list("sasl.enabled.mechanisms", "GSSAPI")
         .at_start_here()
-        .doc("The SASL mechanisms that clients may use: PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER.")
-        .deviates("GSSAPI (Kerberos) is not supported, so a SASL listener needs this key set."),
+        .doc("The SASL mechanisms that clients may use: PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER or GSSAPI (Kerberos)."),
     password("sasl.jaas.config")
         .at_start_here()
         .doc("The JAAS login configuration for one mechanism of one listener. Set it as `listener.name.NAME.MECHANISM.sasl.jaas.config`. The value is treated as a secret."),
@@ -104,26 +101,23 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .deviates(NO_OAUTH),
     unset("sasl.kerberos.service.name", ConfigType::String)
         .per_listener()
-        .doc("In Kafka, the Kerberos principal name of the broker.")
-        .deviates(NO_KERBEROS),
+        .doc("The first component of the Kerberos principals of the other nodes.")
+        .deviates("If it is not set, that of this node's own principal applies."),
     string("sasl.kerberos.kinit.cmd", "/usr/bin/kinit")
         .per_listener()
-        .doc("In Kafka, the path of the `kinit` command.")
-        .deviates(NO_KERBEROS),
+        .doc("The path of the `kinit` command, which renews a ticket cache. A login with a keytab does not need it."),
     double("sasl.kerberos.ticket.renew.window.factor", "0.8")
         .per_listener()
-        .doc("In Kafka, the fraction of a Kerberos ticket's lifetime after which it is renewed.")
-        .deviates(NO_KERBEROS),
+        .doc("The fraction of a Kerberos ticket's lifetime after which it is renewed."),
     double("sasl.kerberos.ticket.renew.jitter", "0.05")
         .per_listener()
         .doc("In Kafka, the maximum random fraction that is added to the renewal time of a Kerberos ticket.")
-        .deviates(NO_KERBEROS),
+        .deviates("Without effect: each ticket is renewed by its own lifetime."),
     long("sasl.kerberos.min.time.before.relogin", "60000")
         .per_listener()
         .doc("In Kafka, the minimum time between two Kerberos logins, in milliseconds.")
-        .deviates(NO_KERBEROS),
+        .deviates("Without effect: a failed request to the KDC is repeated after a second at the earliest."),
     list("sasl.kerberos.principal.to.local.rules", "DEFAULT")
         .per_listener()
-        .doc("In Kafka, the rules that map a Kerberos principal to a user name.")
-        .deviates(NO_KERBEROS),
+        .doc("The rules that map a Kerberos principal to a user name. `DEFAULT` takes the first component of a principal of the default realm."),
 ];

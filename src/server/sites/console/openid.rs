@@ -20,7 +20,7 @@ use milena_console::{IdentityProvider, LocalFuture, Login};
 use milena_net::http::StatusCode;
 use milena_net::http_client::HttpClient;
 use milena_security::redaction::redact_url;
-use milena_security::sasl::openid::{Attempt, Grant, OpenIdClient, Provider, Tokens};
+use milena_security::sasl::openid::{Attempt, Grant, OpenIdClient, Provider, SignInClaims, Tokens};
 use milena_security::sasl::{Denied, token_error_code};
 
 /// How long the discovery document, or the failure to fetch it, is reused. Callers who have not
@@ -185,7 +185,11 @@ impl OpenIdProvider {
                 "the token has already expired; check the clocks of the provider and the broker";
             return Err(Rejected(message.to_owned()));
         }
-        Ok(sign_on.into_login(&self.listener, tokens.refresh_token, now))
+        let claims = match renewed {
+            Some(login) => logins::renewal(login).1,
+            None => tokens.id_token.as_deref().and_then(SignInClaims::of),
+        };
+        Ok(sign_on.into_login(&self.listener, tokens.refresh_token, claims, now))
     }
 
     /// Explains why the access token and the ID token were rejected.
@@ -247,8 +251,17 @@ impl IdentityProvider for OpenIdProvider {
 
     fn renew<'a>(&'a self, login: &'a Login) -> LocalFuture<'a, Result<Login, SignOnError>> {
         Box::pin(async move {
-            let token = logins::refresh_token(login).unwrap_or_default();
+            let (token, claims) = logins::renewal(login);
             let mut tokens = self.request_tokens(Grant::RefreshToken(&token)).await?;
+            if tokens
+                .id_token
+                .as_deref()
+                .is_some_and(|id_token| SignInClaims::of(id_token) != claims)
+            {
+                return Err(Rejected(
+                    "the renewed ID token has another iss, sub, aud or azp claim".to_owned(),
+                ));
+            }
             tokens.refresh_token.get_or_insert(token);
             let renewed = self.log_in(tokens, Some(login)).await?;
             if renewed.principal != login.principal {

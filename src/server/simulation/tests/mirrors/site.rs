@@ -295,6 +295,7 @@ fn outside(simulation: &Simulation, host: &str) -> Outside {
         clock: simulation.clock,
         response_bytes_max: 1 << 24,
         aws_credentials: Vec::new(),
+        keytabs: None,
     }
 }
 

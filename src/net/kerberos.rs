@@ -1,0 +1,99 @@
+//! Kerberos with the system's GSSAPI library: verifies tickets for listeners, and obtains them for
+//! clients.
+//!
+//! Invariant: the calls that read a keytab or contact the KDC never run on the caller's thread,
+//! except in the checks before a start.
+
+mod acceptor;
+mod blocking;
+mod tickets;
+
+use std::fs::File;
+
+pub use acceptor::{Accepting, Acceptor, KeytabAcceptor, check_keys, check_service};
+pub(crate) use tickets::Tickets;
+pub use tickets::check_login;
+
+use milena_platform::gssapi::{self, Context, Credential, Name, Usage};
+use milena_security::sasl::kerberos::{KerberosError, SecurityContext};
+use milena_wire::model::shown;
+
+/// MIT's number for error 0 of RFC 4120, section 7.5.9. Its own errors follow from 128.
+const ERROR_BASE: i32 = -1_765_328_384;
+const MESSAGE_CHARS_MAX: usize = 600;
+
+/// Adds advice to an error of the library, and decides whether a retry may succeed.
+fn explain(error: &gssapi::Error) -> KerberosError {
+    let (may_retry, advice) = match error.code.wrapping_sub(ERROR_BASE) {
+        6 => (false, "; check the principal and its realm"),
+        7 => (
+            false,
+            "; check sasl.kerberos.service.name and the broker's host name",
+        ),
+        24 | 31 | 44 | 45 => (
+            false,
+            "; the keytab does not have the principal's current key version",
+        ),
+        32 | 189 | 195 => (false, "; run kinit, or use a keytab"),
+        33 | 37 => (
+            true,
+            "; synchronize the clocks of the clients, the brokers and the KDC",
+        ),
+        // An overloaded KDC, or a replay.
+        29 | 34 => (true, ""),
+        156 | 220 => (true, "; check that the KDC runs and is reachable"),
+        154 | 224 => (false, "; check krb5.conf, or name it in KRB5_CONFIG"),
+        // A positive code is an `errno`, such as that of a full disk.
+        _ => (error.code > 0 && error.code < 4096, ""),
+    };
+    // The library quotes names from the peer's token.
+    let message = format!("{}{advice}", shown(error).up_to(MESSAGE_CHARS_MAX));
+    if may_retry {
+        KerberosError::Unavailable(message)
+    } else {
+        KerberosError::Rejected(message)
+    }
+}
+
+fn keytab_name(path: &str) -> String {
+    format!("FILE:{path}")
+}
+
+/// Checks that a keytab is readable and has a key of the principal, or any key.
+fn check_keytab(path: &str, principal: Option<&Name>) -> Result<(), String> {
+    let unusable =
+        |reason: &dyn std::fmt::Display| format!("cannot use the keytab {path}: {reason}");
+    // Opening a pipe would block.
+    if std::fs::metadata(path).is_ok_and(|metadata| !metadata.is_file()) {
+        return Err(unusable(&"it is not a file"));
+    }
+    File::open(path).map_err(|error| unusable(&error))?;
+    let store = [(c"keytab", &*keytab_name(path)), (c"rcache", "none:")];
+    let credential = Credential::acquire(principal, Usage::Accept, &store);
+    credential
+        .map(drop)
+        .map_err(|error| unusable(&format_args!("{error}; list its principals with klist -k")))
+}
+
+/// A context of the library, with the service's name on the client's side.
+struct LibraryContext(Context, Option<Name>);
+
+impl SecurityContext for LibraryContext {
+    fn complete(&mut self, reply: &[u8]) -> Result<(), KerberosError> {
+        let service = self
+            .1
+            .as_ref()
+            .expect("only a client completes its context");
+        self.0
+            .complete(service, reply)
+            .map_err(|error| explain(&error))
+    }
+
+    fn wrap(&mut self, message: &[u8]) -> Result<Vec<u8>, KerberosError> {
+        self.0.wrap(message).map_err(|error| explain(&error))
+    }
+
+    fn unwrap(&mut self, token: &[u8]) -> Result<Vec<u8>, KerberosError> {
+        self.0.unwrap(token).map_err(|error| explain(&error))
+    }
+}
