@@ -10,6 +10,7 @@ use tokio::time::Instant;
 
 use crate::cluster::{Cluster, Node, Purpose, Topics, send_with_versions};
 use crate::{Client, ClientError};
+use milena_net::connector::OVERSIZED_RESPONSE;
 use milena_net::connector::{CallError, Connector};
 use milena_wire::message;
 use milena_wire::model::{BrokerId, ErrorCode, LeaderEpoch, Offset, ProducerId, TopicPartition};
@@ -110,14 +111,26 @@ impl PartitionReader {
         })
     }
 
-    /// Returns the batches at a position without waiting. The first may exceed `bytes_max`.
+    /// Returns the batches at a position without waiting. The first may exceed `bytes_max`. If it
+    /// exceeds the limit for a response, the error is RECORD_LIST_TOO_LARGE.
     pub async fn read(&self, at: &Position<'_>, bytes_max: i32) -> Result<Read, ClientError> {
         debug_assert!(bytes_max > 0);
         let connector = self.cluster.connector_for(at.leader.0, Purpose::Fetch);
         let connector = connector.map_err(|error| self.fail(at, error.into()))?;
-        let found = self
-            .fetch(&connector, at, bytes_max, Duration::ZERO)
-            .await?;
+        let is_oversized = |result: &Result<_, _>| matches!(result, Err(ClientError::Unreachable(why)) if why.contains(OVERSIZED_RESPONSE));
+        let mut found = self.fetch(&connector, at, bytes_max, Duration::ZERO).await;
+        // The response may have been that of another read on the shared connection.
+        if is_oversized(&found) {
+            let node = self.cluster.view().brokers.get(&at.leader.0).cloned();
+            if let Some(node) = node {
+                let own = self.cluster.new_connector(&node.host, node.port);
+                found = self.fetch(&own, at, bytes_max, Duration::ZERO).await;
+                if is_oversized(&found) {
+                    ClientError::check_response(ErrorCode::RecordListTooLarge.code(), None)?;
+                }
+            }
+        }
+        let found = found?;
         let bytes = found.records.unwrap_or_default();
         let last = batches(&bytes).map_while(Result::ok).last();
         let next = last.map_or(at.offset, |(header, _)| header.next_offset().max(at.offset));

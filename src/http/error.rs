@@ -114,6 +114,12 @@ impl ApiError {
         self
     }
 
+    /// Puts advice after the message.
+    pub(crate) fn advising(mut self, advice: &str) -> ApiError {
+        self.message = format!("{}; {advice}", self.message);
+        self
+    }
+
     pub fn into_response(self) -> Response {
         let Extras {
             mut members,
@@ -149,8 +155,13 @@ impl From<ClientError> for ApiError {
             Option::None if matches!(error, ClientError::Invalid(_)) => Code::Rejected,
             Option::None => Code::UnknownOutcome,
         };
-        code.because(error.to_string())
+        code.because(describe(&error))
     }
+}
+
+/// The address of a broker inside the process means nothing to a caller.
+fn describe(error: &ClientError) -> String {
+    error.to_string().replace(".in-process.invalid:9092", "")
 }
 
 /// The API only reads the registry, so no outcome is unknown.
@@ -177,10 +188,13 @@ pub(crate) fn of_write<'a, T: 'a>(
     let is_unknown =
         |error: &&ClientError| matches!(error, ClientError::Undecided(_) | ClientError::Closed);
     Some(match errors.find(is_unknown) {
-        Some(error) => Code::UnknownOutcome.because(format!("the {items} may be stored: {error}")),
+        Some(error) => {
+            Code::UnknownOutcome.because(format!("the {items} may be stored: {}", describe(error)))
+        }
         None if stored > 0 => Code::PartlyStored.because(format!(
-            "only {stored} of {} {items} are stored: {first}",
-            results.count()
+            "only {stored} of {} {items} are stored: {}",
+            results.count(),
+            describe(first)
         )),
         None => first.clone().into(),
     })

@@ -14,7 +14,7 @@ use self::page::Page;
 use crate::error::{ApiError, Code, Result};
 use crate::request::{Format, MEDIA_TYPES, count, media_types, parameters};
 use crate::sessions::{Session, check_throttle};
-use crate::{Api, describe, offsets};
+use crate::{Api, describe, offsets, topics};
 use milena_client::ClientError;
 use milena_client::partition_reader::Position;
 use milena_net::http::header::ACCEPT;
@@ -61,7 +61,11 @@ impl Query {
             match (&*name, &*text) {
                 ("offset", "earliest") => query.start = Start::Earliest,
                 ("offset", "latest") => query.start = Start::Latest,
-                ("offset", _) => query.start = Start::At(Offset(count(&name, &text)?)),
+                ("offset", _) => {
+                    let offset = count(&name, &text)
+                        .map_err(|error| error.advising("use an offset, earliest or latest"))?;
+                    query.start = Start::At(Offset(offset));
+                }
                 ("group", _) => query.group = Some(text.into_owned()),
                 ("timeout", _) => {
                     query.wait = Duration::from_millis(count(&name, &text)?).min(WAIT_MAX)
@@ -86,9 +90,15 @@ fn accepted_format(request: &Request) -> Result<Option<Format>> {
     let is_general =
         |media_type| matches!(media_type, "*/*" | "application/*" | "application/json");
     if format.is_none() && accepted().next().is_some() && !accepted().any(is_general) {
-        return Err(Code::NotAcceptable.because(format!(
-            "Accept must have application/json or {MEDIA_TYPES}"
-        )));
+        let unacceptable = || {
+            Code::NotAcceptable.because(format!(
+                "Accept must have application/json or {MEDIA_TYPES}"
+            ))
+        };
+        return accepted()
+            .find_map(Format::of_any_media_type)
+            .map(Some)
+            .ok_or_else(unacceptable);
     }
     Ok(format)
 }
@@ -124,23 +134,36 @@ pub(crate) async fn handle(
         query,
     };
     let began = Instant::now();
-    let offset = fetch.first_offset().await?;
-    tokio::select! {
+    let committed = fetch.committed_offset().await?;
+    let offset = match committed {
+        Some(offset) => offset,
+        None => fetch.requested_offset().await?,
+    };
+    let response = tokio::select! {
         biased;
         () = api.parts.shutdown.begun() => Err(Code::Unavailable.because("the broker is stopping")),
         response = fetch.run(offset, began) => response,
-    }
+    };
+    response.map_err(|error| match error.code {
+        Code::OutOfRange if committed.is_some() => error.advising(
+            "this is the group's committed offset, so commit one in that range to continue",
+        ),
+        _ => error,
+    })
 }
 
 impl Fetch<'_> {
-    async fn first_offset(&self) -> Result<Offset> {
-        if let Some(group) = &self.query.group
-            && let Some(committed) = offsets::committed(self.api, &self.session, group)
-                .await?
-                .get(&self.partition)
-        {
-            return Ok(committed.offset);
-        }
+    async fn committed_offset(&self) -> Result<Option<Offset>> {
+        let Some(group) = &self.query.group else {
+            return Ok(None);
+        };
+        let offsets = offsets::committed(self.api, &self.session, group).await?;
+        Ok(offsets
+            .get(&self.partition)
+            .map(|committed| committed.offset))
+    }
+
+    async fn requested_offset(&self) -> Result<Offset> {
         let bounds = || describe::bounds(self.api, &self.session, &self.partition);
         Ok(match self.query.start {
             Start::Earliest => bounds().await?.0,
@@ -159,12 +182,23 @@ impl Fetch<'_> {
         loop {
             check_throttle(reader.throttle_time())?;
             let deadline = retry_until.max(Instant::now() + WAIT_STEP);
-            let position = reader.locate(&self.partition, offset, deadline).await?;
+            let position = tokio::select! {
+                biased;
+                position = reader.locate(&self.partition, offset, deadline) => position?,
+                error = self.deletion() => return Err(error),
+            };
             let result = self.read(&position).await?;
             let now = Instant::now();
             let failure = match result {
                 Err(error) if error.code() == Some(ErrorCode::OffsetOutOfRange) => {
                     return Err(self.out_of_range(offset).await);
+                }
+                Err(error) if error.code() == Some(ErrorCode::RecordListTooLarge) => {
+                    let message = format!(
+                        "the batch with offset {offset} is larger than the {} bytes that milena.http.api.memory.bytes allows",
+                        memory.reads.bytes_max
+                    );
+                    return Err(Code::NotAcceptable.because(message).with("offset", offset.0));
                 }
                 Err(error) if error.is_retriable() => error.into(),
                 Err(error) => return Err(error.into()),
@@ -205,16 +239,35 @@ impl Fetch<'_> {
         &self,
         position: &Position<'_>,
     ) -> Result<std::result::Result<Page, ClientError>> {
-        let held = self.api.parts.memory.reads.take(self.read_bytes).await?;
-        match self
-            .session
-            .reader
-            .read(position, self.query.bytes_max as i32)
-            .await
-        {
-            Ok(read) => Page::render(self, read, held).await.map(Ok),
-            Err(error) => Ok(Err(error)),
+        let pool = &self.api.parts.memory.reads;
+        let mut bytes = self.read_bytes;
+        loop {
+            let held = pool.take(bytes).await?;
+            let read = match self
+                .session
+                .reader
+                .read(position, self.query.bytes_max as i32)
+                .await
+            {
+                Ok(read) => read,
+                Err(error) => return Ok(Err(error)),
+            };
+            let mut page = Page::render(self, read, held).await?;
+            // A request may wait for more memory only without any, so it reads again.
+            match page.reserve(pool) {
+                Ok(()) => return Ok(Ok(page)),
+                Err(needed) => bytes = needed,
+            }
         }
+    }
+
+    /// Completes when the topic has been deleted.
+    async fn deletion(&self) -> ApiError {
+        let name = &self.partition.topic;
+        while self.api.known_topic(name).is_some() {
+            sleep(RETRY_BACKOFF).await;
+        }
+        topics::unknown(name)
     }
 
     /// The next read reports any error.

@@ -33,6 +33,10 @@ pub(crate) fn invalid(reason: impl Into<String>) -> ApiError {
     Code::InvalidPayload.because(reason)
 }
 
+pub(crate) fn repeated() -> ApiError {
+    invalid("this field appears twice")
+}
+
 pub(crate) fn unknown_field<T>(fields: &str) -> Parsed<T> {
     Err(invalid(format!(
         "this field is unknown; the fields are {fields}"
@@ -76,7 +80,7 @@ impl<'a> Json<'a> {
             "" => invalid(format!("expected {what}, but the body has ended")),
             rest => invalid(format!(
                 "expected {what}, but found {}",
-                shown(rest).up_to(24)
+                shown(first_token(rest)).up_to(24)
             )),
         }
     }
@@ -202,6 +206,15 @@ impl<'a> Json<'a> {
             ))
         })
     }
+}
+
+/// Returns a number or a word without what follows it, and any other text unchanged.
+fn first_token(text: &str) -> &str {
+    let is_word = text.starts_with(|first: char| first.is_ascii_alphanumeric() || first == '-');
+    text.split([',', '}', ']'])
+        .next()
+        .filter(|_| is_word)
+        .unwrap_or(text)
 }
 
 /// Decodes a valid value that must be a string.

@@ -77,6 +77,8 @@ pub struct Parts {
     pub request_bytes_max: usize,
     /// `milena.decompressed.bytes.max`.
     pub decompressed_bytes_max: usize,
+    /// `offset.metadata.max.bytes`.
+    pub offset_metadata_bytes_max: usize,
     /// Whether ACLs or the audit log see the addresses of producers and consumers.
     pub tracks_addresses: bool,
 }

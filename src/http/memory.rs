@@ -50,6 +50,8 @@ pub struct Memory {
 pub(crate) struct Pool {
     free: Arc<Semaphore>,
     pub bytes_max: usize,
+    /// Each request that waits holds a weak reference.
+    waiters: Arc<()>,
     refusals: Arc<AtomicU64>,
 }
 
@@ -61,6 +63,7 @@ impl Memory {
         let pool = |bytes_max| Pool {
             free: Arc::new(Semaphore::new(bytes_max)),
             bytes_max,
+            waiters: Arc::default(),
             refusals: Arc::clone(&refusals),
         };
         Memory {
@@ -169,13 +172,18 @@ impl Memory {
 
 fn exhausted(refusals: &AtomicU64, holders: &str) -> ApiError {
     refusals.fetch_add(1, Relaxed);
-    let message = format!("{holders} hold all that {KEY} allows; repeat the request");
+    let message =
+        format!("the HTTP API's memory ({KEY}) is used up by {holders}; repeat the request");
     ApiError::overloaded(message, Duration::ZERO)
 }
 
 impl Pool {
     fn used(&self) -> usize {
         self.bytes_max - self.free.available_permits()
+    }
+
+    pub(crate) fn has_waiters(&self) -> bool {
+        Arc::weak_count(&self.waiters) > 0
     }
 
     fn permits(&self, bytes: usize) -> Result<u32> {
@@ -195,6 +203,7 @@ impl Pool {
     /// Waits briefly, in the order of arrival.
     pub(crate) async fn take(&self, bytes: usize) -> Result<OwnedSemaphorePermit> {
         let taking = Arc::clone(&self.free).acquire_many_owned(self.permits(bytes)?);
+        let _waiting = Arc::downgrade(&self.waiters);
         let taken = tokio::time::timeout(WAIT_MAX, taking).await.ok();
         taken
             .and_then(std::result::Result::ok)

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use crate::Api;
 use crate::error::{self, ApiError, Code, JSON, Result};
-use crate::json::{Json, Parsed, invalid, unknown_field, write_number, write_string};
+use crate::json::{Json, Parsed, invalid, repeated, unknown_field, write_number, write_string};
 use crate::sessions::Session;
 use milena_client::OffsetAndMetadata;
 use milena_net::http::{Request, Response};
 use milena_security::acl::AclOperation;
 use milena_security::identity::Identity;
-use milena_wire::model::{Offset, TopicPartition};
+use milena_wire::model::{Offset, TopicPartition, shown};
 
 const COMMIT_BYTES_MAX: usize = 128 << 10;
 /// The memory of a commit, as a multiple of its JSON.
@@ -37,7 +37,8 @@ pub(crate) async fn committed(api: &Api, session: &Session, group: &str) -> Resu
             .next()
             .transpose()
     };
-    let offsets = api.parts.memory.query(0, call).await?;
+    let offsets = api.parts.memory.query(0, call).await;
+    let offsets = offsets.map_err(|error| explain_denial(error, "Describe", group))?;
     offsets.ok_or_else(|| {
         Code::Unavailable.because("the coordinator has not returned the group's offsets")
     })
@@ -91,6 +92,7 @@ fn parse(body: &[u8]) -> Result<Vec<(TopicPartition, OffsetAndMetadata)>> {
     let mut entries = Vec::new();
     Json::read(body, |json| {
         json.object(|field, json| match field {
+            "offsets" if !entries.is_empty() => Err(repeated()),
             "offsets" => json.array(usize::MAX, entry).map(|parsed| entries = parsed),
             _ => unknown_field("offsets"),
         })
@@ -109,7 +111,13 @@ pub(crate) async fn commit(
 ) -> Result<Response> {
     check_name(group)?;
     let entries = parse(request.body())?;
-    for (index, (name, _)) in entries.iter().enumerate() {
+    let metadata_max = api.parts.offset_metadata_bytes_max;
+    for (index, (name, committed)) in entries.iter().enumerate() {
+        if committed.metadata.len() > metadata_max {
+            return Err(Code::TooLarge.because(format!(
+                "offsets[{index}].metadata: the limit is {metadata_max} bytes (offset.metadata.max.bytes)"
+            )));
+        }
         let topic = api
             .topic(caller, AclOperation::Read, &name.topic, name.partition)
             .await;
@@ -117,6 +125,7 @@ pub(crate) async fn commit(
     }
     // The audit log has the address of a commit without membership.
     let admin = api.session(caller)?.admin.clone();
+    let explain = |error| explain_denial(explain(error), "Read", group);
     let group = group.to_owned();
     let call = async move {
         admin
@@ -130,6 +139,16 @@ pub(crate) async fn commit(
     }
     let body = format!("{{\"committed\":{}}}\n", results.len());
     api.parts.memory.respond(JSON, body.into(), None)
+}
+
+fn explain_denial(error: ApiError, permission: &str, group: &str) -> ApiError {
+    match error.code {
+        Code::Denied => error.advising(&format!(
+            "the caller needs the permission {permission} on the group {}",
+            shown(group)
+        )),
+        _ => error,
+    }
 }
 
 fn explain(error: ApiError) -> ApiError {

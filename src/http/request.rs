@@ -3,6 +3,8 @@
 use std::borrow::Cow;
 use std::io::Read as _;
 
+use percent_encoding::percent_decode_str;
+
 use crate::error::{Code, Result};
 use milena_net::http::Request;
 use milena_net::http::header::{CONTENT_ENCODING, HeaderName};
@@ -56,6 +58,14 @@ impl Format {
         found.map(|(format, ..)| *format)
     }
 
+    /// Also accepts the media types of version 1, and those without a format, which mean Base64.
+    pub(crate) fn of_any_media_type(media_type: &str) -> Option<Format> {
+        Format::of_media_type(media_type).or_else(|| match &*media_type.replace(".v1+", ".v2+") {
+            V2 | "application/vnd.kafka+json" => Some(Format::Binary),
+            other => Format::of_media_type(other),
+        })
+    }
+
     /// Returns its media type and its name.
     pub(crate) fn names(self) -> (&'static str, &'static str) {
         let found = FORMATS.iter().find(|(format, ..)| *format == self);
@@ -76,6 +86,14 @@ pub(crate) fn media_types(request: &Request, header: HeaderName) -> impl Iterato
 
 pub(crate) fn parameters(request: &Request) -> impl Iterator<Item = (Cow<'_, str>, Cow<'_, str>)> {
     form_urlencoded::parse(request.uri().query().unwrap_or_default().as_bytes())
+}
+
+/// Returns the last value of a parameter as bytes, which need not be UTF-8.
+pub(crate) fn parameter_bytes(request: &Request, name: &str) -> Option<Vec<u8>> {
+    let pairs = request.uri().query()?.rsplit('&');
+    let mut pairs = pairs.map(|pair| pair.split_once('=').unwrap_or((pair, "")));
+    let (_, value) = pairs.find(|(key, _)| percent_decode_str(key).eq(name.bytes()))?;
+    Some(percent_decode_str(&value.replace('+', " ")).collect())
 }
 
 /// Parses a parameter that must not be negative.

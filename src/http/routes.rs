@@ -157,11 +157,17 @@ impl Api {
             UnreadBody::TooLarge { .. } => {
                 Code::TooLarge.because(format!("{reason}; send fewer records in each request"))
             }
-            UnreadBody::Slow(_) => Code::SlowUpload.because(format!(
+            UnreadBody::Slow(_) | UnreadBody::Stalled => Code::SlowUpload.because(format!(
                 "{reason}; records are stored only after the body has ended"
             )),
             UnreadBody::NoMemory => self.parts.memory.exhausted("other uploads"),
         })
+    }
+
+    /// Whether requests wait for memory that unread responses may hold.
+    pub fn lacks_memory(&self) -> bool {
+        let memory = &self.parts.memory;
+        memory.reads.has_waiters() || memory.writes.has_waiters()
     }
 
     fn count(&self, operation: &'static str, response: Response) -> Response {

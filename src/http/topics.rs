@@ -30,15 +30,15 @@ pub(crate) struct Topic {
     pub name: Arc<str>,
     pub id: TopicId,
     pub settings: TopicSettings,
-    /// For each partition, whether it has a leader.
-    is_led: Vec<bool>,
+    /// For each partition, why it accepts no records now.
+    obstacles: Vec<Option<&'static str>>,
     /// The partition for records without a key, and the bytes that it has got.
     sticky: Cell<(usize, usize)>,
 }
 
 impl Topic {
     pub(crate) fn partitions(&self) -> usize {
-        self.is_led.len()
+        self.obstacles.len()
     }
 
     /// Chooses the partition for `bytes` of records without a key.
@@ -50,9 +50,22 @@ impl Topic {
         }
         let count = self.partitions();
         let mut candidates = (first..first + count).map(|index| index % count);
-        let chosen = candidates.find(|index| self.is_led[*index]).unwrap_or(0);
+        let chosen = candidates
+            .find(|index| self.obstacles[*index].is_none())
+            .unwrap_or(0);
         self.sticky.set((chosen, sent + bytes));
         chosen
+    }
+
+    /// Fails if a partition would reject a write. Retrying it would hold memory and a connection that
+    /// other topics need.
+    pub(crate) fn check_writable(&self, partition: i32) -> Result<()> {
+        match self.obstacles[partition as usize] {
+            Some(obstacle) => {
+                Err(Code::Unavailable.because(format!("{}-{partition} has {obstacle}", self.name)))
+            }
+            None => Ok(()),
+        }
     }
 
     pub(crate) fn lacks(&self, partition: i32) -> ApiError {
@@ -91,7 +104,7 @@ impl Api {
         Ok(())
     }
 
-    fn known_topic(&self, name: &str) -> Option<Rc<Topic>> {
+    pub(crate) fn known_topic(&self, name: &str) -> Option<Rc<Topic>> {
         let image = self.parts.image.load();
         let mut source = self.topics.source.borrow_mut();
         let mut known = self.topics.known.borrow_mut();
@@ -106,15 +119,21 @@ impl Api {
             .topic(name)
             .filter(|topic| !topic.partitions.is_empty())?;
         let [low, high, ..] = (self.parts.random)();
+        let settings = (self.parts.settings)(&image, name);
+        let in_sync_min = usize::try_from(settings.min_insync_replicas).unwrap_or(1);
+        let obstacles = found.partitions.iter().map(|partition| {
+            if partition.leader == BrokerId::NONE {
+                Some("no leader")
+            } else {
+                (partition.isr.len() < in_sync_min.min(partition.replicas.len()))
+                    .then_some("fewer in-sync replicas than min.insync.replicas")
+            }
+        });
         let topic = Rc::new(Topic {
             name: Arc::clone(&found.name),
             id: found.id,
-            settings: (self.parts.settings)(&image, name),
-            is_led: found
-                .partitions
-                .iter()
-                .map(|partition| partition.leader != BrokerId::NONE)
-                .collect(),
+            obstacles: obstacles.collect(),
+            settings,
             sticky: Cell::new((u16::from_le_bytes([low, high]).into(), 0)),
         });
         known.insert(Arc::clone(&topic.name), Rc::clone(&topic));

@@ -49,6 +49,9 @@ use super::network::Network;
 use milena_wire::protocol::messages::{Request, RequestResponsePair};
 use milena_wire::protocol::{ProtocolError, decode_body, encode_request_body, supported_versions};
 
+/// Part of the reason with which all calls of a connection fail when a response exceeds its limit.
+pub const OVERSIZED_RESPONSE: &str = "invalid response size";
+
 /// The minimum charge of a request against the limit on queued bytes. It also bounds the number of
 /// requests.
 const CALL_BYTES_MIN: usize = 16 * 1024;

@@ -3,7 +3,7 @@
 //! [`serve`] accepts connections, reads each request completely and writes the response that the
 //! [`Site`] returns. Invariants: the request size, the time for a request and its response, and the
 //! number of connections are limited. At that limit, a new connection waits while the oldest ones
-//! close, each after its current response. A streamed body is produced no faster than the client
+//! close, each after a response or a pause. A streamed body is produced no faster than the client
 //! reads it.
 
 use std::cell::Cell;
@@ -13,7 +13,7 @@ use std::io;
 use std::net::IpAddr;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -52,6 +52,8 @@ pub const BACKLOG: u32 = 1024;
 pub const SMALL_BODY_BYTES: usize = 16 << 10;
 /// While other uploads wait for memory, one that has it must send these bytes in each such interval.
 const UPLOAD_RATE_MIN: (usize, Duration) = (32 << 10, Duration::from_secs(1));
+/// While the site lacks memory, a response has two such intervals, and one more for each such size.
+const DOWNLOAD_RATE_MIN: (usize, Duration) = (1 << 20, Duration::from_secs(1));
 
 /// A request with its complete body. Over TLS, its extensions have the peer's `Principal`.
 pub type Request = hyper::Request<Bytes>;
@@ -185,13 +187,15 @@ pub enum UnreadBody {
     Slow(Duration),
     #[error("other uploads hold the memory for request bodies")]
     NoMemory,
+    #[error("the request body has stalled while other uploads wait for its memory")]
+    Stalled,
 }
 
 impl UnreadBody {
     pub fn status(self) -> StatusCode {
         match self {
             UnreadBody::TooLarge { .. } => StatusCode::PAYLOAD_TOO_LARGE,
-            UnreadBody::Slow(_) => StatusCode::REQUEST_TIMEOUT,
+            UnreadBody::Slow(_) | UnreadBody::Stalled => StatusCode::REQUEST_TIMEOUT,
             UnreadBody::NoMemory => StatusCode::TOO_MANY_REQUESTS,
         }
     }
@@ -211,6 +215,12 @@ pub trait Site: 'static {
     fn reject_body(&self, reason: UnreadBody) -> Response {
         text(reason.status(), format!("{reason}\n"))
     }
+
+    /// Whether requests wait for memory that unread responses may hold. Slow readers are then
+    /// disconnected.
+    fn lacks_memory(&self) -> bool {
+        false
+    }
 }
 
 /// Serves `site` until shutdown. Must run in a `LocalSet` or on an arbiter.
@@ -225,6 +235,8 @@ pub async fn serve(
         site,
         options,
         eviction: Notify::new(),
+        waiting_uploads: Rc::default(),
+        growing_upload: Semaphore::new(1),
         shutdown: shutdown.clone(),
     });
     let mut connections = JoinSet::new();
@@ -246,7 +258,76 @@ struct Server {
     options: ServerOptions,
     /// Asks one connection to close, the oldest first.
     eviction: Notify,
+    /// Each upload that waits for memory holds a clone.
+    waiting_uploads: Rc<()>,
+    /// The right to wait for more memory while holding some.
+    growing_upload: Semaphore,
     shutdown: Shutdown,
+}
+
+/// What the requests of a connection tell the task that may close it.
+struct Progress {
+    deadline: Cell<Instant>,
+    /// When the last response was ready; `None` before the first request.
+    responded: Cell<Option<Instant>>,
+    /// Whether the next response is the last.
+    is_closing: Cell<bool>,
+    /// The size of a large response, and a reference that is live until it has been written.
+    unwritten: Cell<(usize, Weak<()>)>,
+    has_unwritten: Notify,
+}
+
+impl Progress {
+    fn prepare(&self, response: &mut Response, options: &ServerOptions) {
+        struct Tracked {
+            bytes: Bytes,
+            _token: Arc<()>,
+        }
+        impl AsRef<[u8]> for Tracked {
+            fn as_ref(&self) -> &[u8] {
+                &self.bytes
+            }
+        }
+        let now = Instant::now();
+        self.responded.set(Some(now));
+        self.deadline
+            .set(now + RESPONSE_TIMEOUT.max(options.head_timeout));
+        if self.is_closing.get() {
+            response
+                .headers_mut()
+                .insert(header::CONNECTION, HeaderValue::from_static("close"));
+        }
+        match response.body_mut() {
+            Body::Stream(_) => self.deadline.set(now + options.stream_timeout),
+            Body::Full(bytes) if bytes.len() > SMALL_BODY_BYTES => {
+                let token = Arc::new(());
+                self.unwritten.set((bytes.len(), Arc::downgrade(&token)));
+                self.has_unwritten.notify_one();
+                *bytes = Bytes::from_owner(Tracked {
+                    bytes: std::mem::take(bytes),
+                    _token: token,
+                });
+            }
+            Body::Full(_) => {}
+        }
+    }
+
+    /// Completes when the client reads a response too slowly while `site` needs its memory.
+    async fn stalled(&self, site: &dyn Site) {
+        let (step, interval) = DOWNLOAD_RATE_MIN;
+        loop {
+            self.has_unwritten.notified().await;
+            let (bytes, unwritten) = self.unwritten.take();
+            let mut intervals = 0;
+            while unwritten.strong_count() > 0 {
+                if intervals >= 2 + bytes / step && site.lacks_memory() {
+                    return;
+                }
+                sleep(interval).await;
+                intervals += 1;
+            }
+        }
+    }
 }
 
 impl Server {
@@ -298,43 +379,43 @@ impl Server {
             extensions.insert::<Principal>(principal);
         }
         let extensions = &extensions;
-        let deadline = &Cell::new(Instant::now() + RESPONSE_TIMEOUT);
-        let has_request = &Cell::new(false);
-        let service = service_fn(move |request: hyper::Request<Incoming>| async move {
-            has_request.set(true);
-            deadline.set(Instant::now() + options.body_timeout + RESPONSE_TIMEOUT);
-            let (mut head, body) = request.into_parts();
-            head.extensions.extend(extensions.clone());
-            if let Some(response) = self.site.reject_early(&mut head, peer) {
-                return Ok(response);
-            }
-            let body = timeout(options.body_timeout, self.read_body(body)).await;
-            deadline.set(Instant::now() + RESPONSE_TIMEOUT);
-            let response = match body.unwrap_or(Ok(Err(UnreadBody::Slow(options.body_timeout))))? {
-                Ok((body, _memory)) => {
-                    self.site
-                        .respond(Request::from_parts(head, body), peer)
-                        .await
-                }
-                Err(reason) => self.site.reject_body(reason),
-            };
-            if matches!(response.body(), Body::Stream(_)) {
-                deadline.set(Instant::now() + options.stream_timeout);
-            }
+        let progress = &Progress {
+            deadline: Cell::new(Instant::now() + RESPONSE_TIMEOUT),
+            responded: Cell::default(),
+            is_closing: Cell::default(),
+            unwritten: Cell::default(),
+            has_unwritten: Notify::new(),
+        };
+        let service = service_fn(move |mut request: hyper::Request<Incoming>| async move {
+            request.extensions_mut().extend(extensions.clone());
+            progress
+                .responded
+                .update(|time| time.or(Some(Instant::now())));
+            let mut response = self.respond(request, peer, &progress.deadline).await?;
+            progress.prepare(&mut response, options);
             io::Result::Ok(response)
         });
         let mut is_evicted = false;
         let served = async {
             let io = TokioIo::new(&mut transport);
             let mut connection = pin!(options.builder().serve_connection(io, service));
+            let closing = async {
+                self.evicted().await;
+                // A client that is between two requests would not know whether the next has had an
+                // effect, so it learns of the end with the response.
+                progress.is_closing.set(true);
+                if let Some(responded) = progress.responded.get() {
+                    sleep_until(responded + REQUEST_GRACE).await;
+                }
+            };
             tokio::select! {
                 biased;
                 result = connection.as_mut() => return result,
-                () = self.evicted() => is_evicted = true,
+                () = closing => is_evicted = true,
                 () = self.shutdown.begun() => is_evicted = true,
             }
             // hyper would wait for the rest of the first request's head.
-            if !has_request.get() {
+            if progress.responded.get().is_none() {
                 return Ok(());
             }
             connection.as_mut().graceful_shutdown();
@@ -342,8 +423,9 @@ impl Server {
         };
         let result = tokio::select! {
             biased;
-            () = expired(deadline) => return Err(io::ErrorKind::TimedOut.into()),
+            () = expired(&progress.deadline) => return Err(io::ErrorKind::TimedOut.into()),
             result = served => result,
+            () = progress.stalled(&*self.site) => return Err(io::ErrorKind::TimedOut.into()),
         };
         if !is_evicted {
             let _ = timeout(DRAIN_TIMEOUT, drain(&mut transport)).await;
@@ -351,47 +433,82 @@ impl Server {
         result.map_err(io::Error::other)
     }
 
+    async fn respond(
+        &self,
+        request: hyper::Request<Incoming>,
+        peer: IpAddr,
+        deadline: &Cell<Instant>,
+    ) -> io::Result<Response> {
+        let body_timeout = self.options.body_timeout;
+        deadline.set(Instant::now() + body_timeout + RESPONSE_TIMEOUT);
+        let (mut head, body) = request.into_parts();
+        if let Some(response) = self.site.reject_early(&mut head, peer) {
+            return Ok(response);
+        }
+        let body = timeout(body_timeout, self.read_body(body)).await;
+        deadline.set(Instant::now() + RESPONSE_TIMEOUT);
+        Ok(
+            match body.unwrap_or(Ok(Err(UnreadBody::Slow(body_timeout))))? {
+                Ok((body, _memory)) => {
+                    self.site
+                        .respond(Request::from_parts(head, body), peer)
+                        .await
+                }
+                Err(reason) => self.site.reject_body(reason),
+            },
+        )
+    }
+
     /// Reads the body of a request, with the memory for a large one.
     async fn read_body(
         &self,
         mut body: Incoming,
-    ) -> io::Result<Result<(Bytes, Option<SemaphorePermit<'_>>), UnreadBody>> {
+    ) -> io::Result<Result<(Bytes, SemaphorePermit<'_>), UnreadBody>> {
         let bytes_max = self.options.body_bytes_max;
         let memory = &self.options.body_memory;
-        let size = body.size_hint().exact().unwrap_or(bytes_max as u64);
-        if size > bytes_max as u64 {
+        let length = body.size_hint().exact();
+        if length.is_some_and(|length| length > bytes_max as u64) {
             return Ok(Err(UnreadBody::TooLarge { bytes_max }));
         }
         let mut bytes = Vec::new();
-        let mut permit = None;
+        let mut held = memory.try_acquire_many(0).map_err(io::Error::other)?;
         let mut is_complete = tokio::select! {
             biased;
             result = read_more(&mut body, &mut bytes, SMALL_BODY_BYTES + 1) => result?,
             () = self.evicted() => return Err(io::ErrorKind::TimedOut.into()),
         };
-        if !is_complete {
-            let acquired = timeout(
-                self.options.memory_timeout,
-                memory.acquire_many(size as u32),
-            );
-            let Ok(Ok(acquired)) = acquired.await else {
-                return Ok(Err(UnreadBody::NoMemory));
-            };
-            permit = Some(acquired);
-            bytes.reserve_exact((size as usize).saturating_sub(bytes.len()));
-        }
         let (step, interval) = UPLOAD_RATE_MIN;
         while !is_complete && bytes.len() <= bytes_max {
+            let needed = length.map_or(bytes_max.min(bytes.len() + step), |length| length as usize);
+            if held.num_permits() < needed {
+                // A chunked body of unknown length takes its memory in steps.
+                let size = length.map_or(bytes_max.min(4 * needed), |_| needed);
+                // Uploads that all hold some and wait for more would block each other.
+                let turn = (held.num_permits() > 0).then(|| self.growing_upload.try_acquire());
+                let patience = match turn {
+                    Some(Err(_)) => Duration::ZERO,
+                    _ => self.options.memory_timeout,
+                };
+                let _waiting = Rc::clone(&self.waiting_uploads);
+                let more = memory.acquire_many((size - held.num_permits()) as u32);
+                let Ok(Ok(more)) = timeout(patience, more).await else {
+                    return Ok(Err(UnreadBody::NoMemory));
+                };
+                held.merge(more);
+                bytes.reserve_exact(size.saturating_sub(bytes.len()));
+            }
             is_complete = match timeout(interval, read_more(&mut body, &mut bytes, step)).await {
-                // A waiting upload takes all free permits.
-                Err(_) if memory.available_permits() > 0 => false,
-                result => result??,
+                Err(_) if Rc::strong_count(&self.waiting_uploads) > 1 => {
+                    return Ok(Err(UnreadBody::Stalled));
+                }
+                Err(_) => false,
+                Ok(result) => result?,
             };
         }
         if bytes.len() > bytes_max {
             return Ok(Err(UnreadBody::TooLarge { bytes_max }));
         }
-        Ok(Ok((bytes.into(), permit)))
+        Ok(Ok((bytes.into(), held)))
     }
 }
 
@@ -415,7 +532,7 @@ impl ServerOptions {
 /// Waits for a deadline that can be postponed.
 async fn expired(deadline: &Cell<Instant>) {
     while Instant::now() < deadline.get() {
-        // A request that follows a stream brings the deadline closer.
+        // A request that follows a stream or a pause brings the deadline closer.
         sleep_until(deadline.get().min(Instant::now() + RESPONSE_TIMEOUT)).await;
     }
 }

@@ -317,7 +317,11 @@ impl Queue {
     /// its request is about to time out.
     pub(super) fn expire(&mut self, number: u64) -> Option<Finished> {
         let why = |error: Option<&ClientError>| {
-            let error = error.map(|error| format!(": {error}")).unwrap_or_default();
+            let error = match error {
+                // `finish` says that the outcome is unknown.
+                Some(ClientError::Undecided(reason)) => format!(": {reason}"),
+                error => error.map(|error| format!(": {error}")).unwrap_or_default(),
+            };
             ClientError::Unreachable(format!("delivery.timeout.ms expired{error}"))
         };
         let index = self

@@ -7,7 +7,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use super::Fetch;
 use crate::error::{ApiError, Code, JSON, Result};
 use crate::json::{write_base64, write_number, write_string};
-use crate::memory::Memory;
+use crate::memory::{Memory, Pool};
 use crate::request::Format;
 use milena_client::partition_reader::Read;
 use milena_client::registry_transports::BrokerTransport;
@@ -17,6 +17,8 @@ use milena_toolkit::json_text;
 use milena_wire::model::Offset;
 use milena_wire::record::ConsumerRecord;
 use milena_wire::record::schema_id::Part;
+
+const END: &[u8] = b"]\n";
 
 pub(super) struct Page {
     /// Each record is followed by a comma.
@@ -80,6 +82,12 @@ impl Page {
         Ok(page)
     }
 
+    /// Takes the memory for the response without waiting, or returns its size.
+    pub(super) fn reserve(&mut self, pool: &Pool) -> std::result::Result<(), usize> {
+        let bytes = (self.body.len() + END.len()).min(pool.bytes_max);
+        pool.resize(&mut self.held, bytes).map_err(|_| bytes)
+    }
+
     pub(super) fn is_at_end(&self) -> bool {
         self.next >= self.end
     }
@@ -90,7 +98,7 @@ impl Page {
 
     pub(super) fn into_response(mut self, memory: &Memory) -> Result<Response> {
         self.body.pop_if(|last| *last == b',');
-        self.body.extend(b"]\n");
+        self.body.extend(END);
         let content_type = self.format.map_or(JSON, |format| format.names().0);
         let mut response = memory.respond(content_type, self.body, Some(self.held))?;
         response

@@ -80,6 +80,9 @@ impl Preparation<'_> {
             Box::pin(self.check_schema_ids(&topic, records)).await?;
         }
         assign(&topic, records, now);
+        for partition in records.iter().filter_map(|record| record.partition) {
+            topic.check_writable(partition)?;
+        }
         Ok(topic)
     }
 

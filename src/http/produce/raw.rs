@@ -6,7 +6,7 @@ use super::record::Record;
 use super::{Outcome, write_offset};
 use crate::error::{ApiError, Code, Result};
 use crate::json::{write_number, write_string};
-use crate::request::{count, parameters};
+use crate::request::{count, parameter_bytes, parameters};
 use milena_net::http::Request;
 use milena_net::http::header::{
     AUTHORIZATION, CONTENT_TYPE, COOKIE, HeaderName, PROXY_AUTHORIZATION,
@@ -34,7 +34,7 @@ pub(super) fn parse<'a>(request: &'a Request, body: &'a [u8]) -> Result<Record<'
     for (parameter, text) in parameters(request) {
         match &*parameter {
             "partition" => record.partition = Some(count(&parameter, &text)?),
-            "key" => record.key.bytes = text.into_owned().into(),
+            "key" => record.key.bytes = parameter_bytes(request, "key").unwrap_or_default().into(),
             "key_header" => {
                 let name = header_name(&parameter, &text)?;
                 let missing = || {

@@ -5,8 +5,8 @@ use std::rc::Rc;
 use super::record::{self, Encoding, Field, Record};
 use super::{Envelope, Outcome, write_error, write_offset};
 use crate::error::{ApiError, Code, Result};
-use crate::json::{Json, Parsed, invalid, unknown_field, write_number};
-use crate::request::{Format, MEDIA_TYPES, V2, media_types};
+use crate::json::{Json, Parsed, invalid, repeated, unknown_field, write_number};
+use crate::request::{Format, MEDIA_TYPES, media_types};
 use crate::schemas::{Selector, Version};
 use milena_net::http::Request;
 use milena_net::http::header::CONTENT_TYPE;
@@ -18,8 +18,7 @@ fn format(request: &Request) -> Result<Format> {
     let media_type = media_types(request, CONTENT_TYPE)
         .next()
         .unwrap_or_default();
-    let format = Format::of_media_type(media_type).or((media_type == V2).then_some(Format::Binary));
-    format.ok_or_else(|| {
+    Format::of_any_media_type(media_type).ok_or_else(|| {
         Code::UnsupportedMediaType.because(format!(
             "the Content-Type must be {MEDIA_TYPES}; to store any body as one record, use POST /topics/TOPIC/raw"
         ))
@@ -40,6 +39,7 @@ pub(super) fn parse<'a>(
         json.object(|field, json| {
             let part = usize::from(field.starts_with("value"));
             match field {
+                "records" if !records.is_empty() => return Err(repeated()),
                 "records" => {
                     records = json.array(records_max, |json| record(json, format, partition))?
                 }

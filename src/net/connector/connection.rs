@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::OVERSIZED_RESPONSE;
 use super::calls::Calls;
 use super::versions::Versions;
 use super::{ConnectorOptions, PeerCheck};
@@ -179,7 +180,7 @@ impl PeerConnection {
                     return Poll::Ready(calls.on_response(frame));
                 }
                 Cut::Refused(claimed) => {
-                    return Poll::Ready(Err(format!("invalid response size of {claimed} bytes")));
+                    return Poll::Ready(Err(format!("{OVERSIZED_RESPONSE} of {claimed} bytes")));
                 }
                 Cut::Incomplete => {}
             }

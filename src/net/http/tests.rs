@@ -235,13 +235,15 @@ async fn a_stalled_upload_loses_its_memory_to_a_waiting_one() {
             .write_all(upload(BYTES / 2).as_bytes())
             .await
             .unwrap();
-        while stalled.try_read(&mut [0]).ok() != Some(0) {
+        let mut status = [0; 12];
+        while stalled.try_read(&mut status).is_err() {
             assert!(
                 fetch(address, upload(BYTES).as_bytes())
                     .await
                     .contains("200 OK")
             );
         }
+        assert_eq!(&status, b"HTTP/1.1 408");
         // An upload that has sent little takes no memory, and may continue.
         idle.write_all(&[b'x'; BYTES - 1]).await.unwrap();
         let mut response = String::new();
@@ -276,4 +278,49 @@ async fn a_body_without_memory_or_without_an_end_gets_a_status() {
         .await;
         assert!(response.contains(status), "{response}");
     }
+}
+
+#[tokio::test]
+async fn a_busy_connection_makes_room_with_a_last_response() {
+    let options = ServerOptions {
+        connections_max: 1,
+        ..with_two_connections()
+    };
+    with_options(options, async |address| {
+        let mut busy = TcpStream::connect(address).await.unwrap();
+        let waiting = tokio::task::spawn_local(fetch(address, LAST_REQUEST));
+        let mut response = [0; 1024];
+        while !String::from_utf8_lossy(&response).contains("Connection: close") {
+            sleep(Duration::from_millis(5)).await;
+            busy.write_all(b"GET /b HTTP/1.1\r\n\r\n").await.unwrap();
+            assert!(
+                busy.read(&mut response).await.unwrap() > 0,
+                "closed without notice"
+            );
+        }
+        assert!(waiting.await.unwrap().ends_with("/a "));
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_chunked_upload_takes_only_the_memory_that_it_needs() {
+    let options = ServerOptions {
+        body_bytes_max: 1 << 20,
+        body_memory: Arc::new(Semaphore::new(1 << 19)),
+        memory_timeout: Duration::ZERO,
+        ..ServerOptions::default()
+    };
+    with_options(options, async |address| {
+        let chunk = format!("1000\r\n{}\r\n", "a".repeat(0x1000));
+        let head = "POST / HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n";
+        for (chunks, status) in [(30, " 200 "), (200, " 429 ")] {
+            let request = format!("{head}{}0\r\n\r\n", chunk.repeat(chunks));
+            assert!(
+                fetch(address, request.as_bytes()).await.contains(status),
+                "{status}"
+            );
+        }
+    })
+    .await;
 }

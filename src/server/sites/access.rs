@@ -39,6 +39,8 @@ pub(super) struct Access {
     is_kerberos_only: bool,
     cache: RefCell<LoginCache>,
     throttle: RefCell<LoginThrottle>,
+    /// Separate, so that an expired token locks out no password.
+    token_throttle: RefCell<LoginThrottle>,
     authorization: Option<Arc<Authorization>>,
     pub(super) audit: AuditLog,
     clock: Clock,
@@ -105,6 +107,7 @@ impl Access {
             is_kerberos_only: logins.is_kerberos_only(),
             cache: RefCell::default(),
             throttle: RefCell::default(),
+            token_throttle: RefCell::default(),
             authorization: handles.authorization.clone(),
             audit: handles.audit.clone(),
             clock: handles.clock,
@@ -184,12 +187,22 @@ impl Access {
         let rejected = || reject(StatusCode::UNAUTHORIZED, "The credentials are invalid.");
         let (user, secret) = credentials(header).ok_or_else(rejected)?;
         let user = user.as_deref();
-        let mut throttle = self.throttle.borrow_mut();
-        if !throttle.charge(peer, user, self.clock.wall()) {
+        let mut throttle = user
+            .map_or(&self.token_throttle, |_| &self.throttle)
+            .borrow_mut();
+        let is_charged = throttle.charge(peer, user, self.clock.wall());
+        let login = match user {
+            // A token cannot be guessed, so the throttle limits only its failures in the audit log.
+            None => self.logins.authenticate_token(&secret),
+            Some(user) => is_charged
+                .then(|| self.logins.authenticate(user, &secret))
+                .flatten(),
+        };
+        if login.is_none() && !is_charged {
             let message = "Too many logins have failed. Wait a few seconds.";
             return Err(reject(StatusCode::TOO_MANY_REQUESTS, message));
         }
-        let Some(login) = self.logins.authenticate(user.unwrap_or_default(), &secret) else {
+        let Some(login) = login else {
             let nobody = identity(&Principal::anonymous(), Groups::NONE, peer);
             self.audit.record(&Event {
                 principal: String::new(),
@@ -198,7 +211,9 @@ impl Access {
             });
             return Err(rejected());
         };
-        throttle.refund(peer, user);
+        if is_charged {
+            throttle.refund(peer, user);
+        }
         let caller = identity(&login.principal, &login.groups, peer);
         self.audit.record(&Event {
             outcome: Outcome::Success,

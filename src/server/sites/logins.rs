@@ -102,8 +102,22 @@ pub(super) struct Logins(pub(super) BTreeMap<String, Rc<Authenticator>>);
 impl Logins {
     /// Tries every enabled mechanism. For OAUTHBEARER, the password is the token.
     pub(super) fn authenticate(&self, user: &str, password: &str) -> Option<Login> {
+        self.authenticate_by(&Mechanism::ALL, user, password)
+    }
+
+    pub(super) fn authenticate_token(&self, token: &str) -> Option<Login> {
+        self.authenticate_by(&[Mechanism::OauthBearer], "", token)
+    }
+
+    fn authenticate_by(
+        &self,
+        mechanisms: &[Mechanism],
+        user: &str,
+        password: &str,
+    ) -> Option<Login> {
         for (listener, authenticator) in &self.0 {
-            for (mechanism, _) in &authenticator.rules.mechanisms {
+            let enabled = authenticator.rules.mechanisms.iter();
+            for (mechanism, _) in enabled.filter(|(mechanism, _)| mechanisms.contains(mechanism)) {
                 let by_token: &[bool] = match mechanism {
                     Mechanism::Scram(_) => &[false, true],
                     _ => &[false],

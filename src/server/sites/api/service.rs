@@ -12,10 +12,12 @@ use crate::sites::server::HttpServer;
 use milena_api::authorization::DenialLogging;
 use milena_config::ServerConfig;
 use milena_http::{Api, ApiError, Host, Memory, Parts};
+use milena_metadata::EffectiveConfig;
 use milena_net::http::{Head, Request, Response, Site, UnreadBody};
 use milena_net::{LocalBoxFuture, Network};
 use milena_security::acl::{AclOperation, ResourceType};
 use milena_security::identity::Identity;
+use milena_settings::key;
 use milena_telemetry::audit::EventType;
 
 pub(in crate::sites) fn start(
@@ -28,6 +30,8 @@ pub(in crate::sites) fn start(
     let request_bytes_max = config.limits.request_bytes_max;
     let decompressed_bytes_max =
         usize::try_from(config.limits.decompressed_bytes_max).unwrap_or(usize::MAX);
+    let offset_metadata_bytes_max =
+        EffectiveConfig::of_file(&config.tables()).read(key!("offset.metadata.max.bytes"));
     let Some(config) = config.http_api() else {
         return;
     };
@@ -67,6 +71,7 @@ pub(in crate::sites) fn start(
             memory,
             request_bytes_max,
             decompressed_bytes_max,
+            offset_metadata_bytes_max,
             tracks_addresses: handles.authorization.is_some() || audits_records,
         });
         let service = Rc::new(Service { api, access });
@@ -147,5 +152,9 @@ impl Site for Service {
 
     fn reject_body(&self, reason: UnreadBody) -> Response {
         self.api.reject_body(reason)
+    }
+
+    fn lacks_memory(&self) -> bool {
+        self.api.lacks_memory()
     }
 }

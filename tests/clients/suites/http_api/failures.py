@@ -95,6 +95,14 @@ def run() -> None:
             for writer in writers:
                 writer.result()
 
+        with check("a partition with too few in-sync replicas rejects a write before it is sent"):
+            nodes[0].milena("topics create strict --config min.insync.replicas=3")
+            nodes[2].stop()
+            wait_until("the write fails", lambda: nodes[0].call("POST /topics/strict/raw", b"x").status == 503)
+            nodes[0].call("POST /topics/strict/raw", b"x").fails(50301, "strict-0 has fewer in-sync replicas")
+            nodes[2].start()
+            await_health()
+
         with check("without a majority, a write is not reported as stored"):
             for node in nodes[1:]:
                 node.pause()

@@ -1,6 +1,8 @@
 """Fetching without consumer state, and the offsets of groups."""
 
+import contextlib
 import socket
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 from api import Node, Reply, b64, media_type
@@ -11,7 +13,7 @@ from harness import wait_until
 
 
 def run() -> None:
-    node = Node("fetching", ["auto.create.topics.enable=false"])
+    node = Node("fetching", ["auto.create.topics.enable=false", "milena.http.api.memory.bytes=33554432"])
     node.start()
     client = {"bootstrap.servers": node.bootstrap, "log_level": 0}
 
@@ -42,6 +44,8 @@ def run() -> None:
             reply.fails(41601)
             equal((reply.json["beginning_offset"], reply.json["end_offset"]), (1, 3))
         equal(node.call("GET /topics/mixed/partitions/0/offsets").ok(), {"beginning_offset": 1, "end_offset": 3})
+        node.call("POST /groups/late/offsets", {"offsets": [{"topic": "mixed", "partition": 0, "offset": 0}]}).ok()
+        fetch("mixed", "group=late").fails(41601, "committed offset")
         fetch("absent").fails(40401)
         node.call("POST /topics/absent/raw", b"").fails(40401)
         fetch("mixed", "ofset=2").fails(40001, "ofset")
@@ -88,11 +92,40 @@ def run() -> None:
     with check("a commit is refused for a group with members, and as a whole for an unknown partition"):
         offsets = [{"topic": "packed", "partition": index, "offset": 1} for index in (0, 1)]
         node.call("POST /groups/other/offsets", {"offsets": offsets}).fails(40402, "offsets[1]")
+        node.call("POST /groups/other/offsets", {"offsets": [offsets[0], {**offsets[0], "metadata": "x" * 5000}]}).fails(
+            41301, "offsets[1]"
+        )
         equal(node.call("GET /groups/other/offsets").ok(), {"offsets": []})
         consumer.subscribe(["packed"])
         wait_until("the consumer has joined", lambda: consumer.poll(0.1) or consumer.assignment())
         node.call("POST /groups/a%2Fb/offsets", {"offsets": offsets[:1]}).fails(40903, "members")
         consumer.close()
+
+    with check("large records reach concurrent readers, and readers that have stalled lose their memory"), ThreadPoolExecutor(8) as pool:
+        node.milena("topics create large --config max.message.bytes=1000000")
+        producer = Producer({**client, "compression.type": "zstd", "message.max.bytes": 20_000_000})
+        producer.produce("large", bytes(1_400_000))
+        equal(producer.flush(60), 0)
+        equal(set(pool.map(lambda _: fetch("large").status, range(40))), {200})
+        with contextlib.ExitStack() as stalled:
+            for _ in range(4):
+                caller = stalled.enter_context(socket.socket())
+                caller.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
+                caller.connect(("127.0.0.1", node.api_port))
+                caller.sendall(b"GET /topics/large/partitions/0/records HTTP/1.1\r\n\r\n" * 20)
+            time.sleep(1)
+            wait_until("another reader is served", lambda: fetch("large").status == 200, seconds=30)
+
+    with check("a batch above the memory for reads, and a deleted topic, end a fetch with their reasons"), ThreadPoolExecutor() as pool:
+        node.milena("configs --alter --topic large --add-config max.message.bytes=10000000")
+        producer = Producer({**client, "message.max.bytes": 20_000_000})
+        producer.produce("large", bytes(7_000_000))
+        equal(producer.flush(60), 0)
+        fetch("large", "offset=1").fails(40601, "offset 1", "milena.http.api.memory.bytes")
+        waiting_fetch = pool.submit(fetch, "large", "offset=2&timeout=30000")
+        time.sleep(0.5)
+        node.milena("topics --delete --topic large")
+        waiting_fetch.result().fails(40401, "does not exist")
 
     with check("waiting fetches delay no write, get the next record, and cost few requests"), ThreadPoolExecutor(40) as pool:
         fetches = 'milena_request_seconds_count{api="Fetch"}'

@@ -72,9 +72,9 @@ def envelopes(node: Node, v3: str) -> None:
     with check("a plain POST stores its body, with the key and the headers that its URL names"):
         line = "POST /topics/hooks/raw?key_header=X-Id&header=X-Event&header=X-Absent&token=1"
         equal(node.call(line, b"\xff a=b", X_Id="7", X_Event="push", X_Other="no", Content_Type="x/y").ok()["offset"], 0)
-        node.call("POST /topics/hooks/raw?key=a%20b", b"").ok()
+        node.call("POST /topics/hooks/raw?key=a%20b+%FF", b"").ok()
         node.call("POST /topics/hooks/raw", gzip.compress(b"z" * 100_000), Content_Encoding="gzip").ok()
-        equal(contents(node, "hooks"), [(b"7", b"\xff a=b"), (b"a b", b""), (None, b"z" * 100_000)])
+        equal(contents(node, "hooks"), [(b"7", b"\xff a=b"), (b"a b \xff", b""), (None, b"z" * 100_000)])
         equal(sorted(stored(node.bootstrap, "hooks")[0].headers()), [("content-type", b"x/y"), ("x-event", b"push")])
         node.call("POST /topics/hooks/raw?header=Authorization", b"").fails(40001, "credentials")
         node.call("POST /topics/hooks/raw", gzip.compress(bytes(20 << 20)), Content_Encoding="gzip").fails(41301)
@@ -115,6 +115,8 @@ def rejections(node: Node) -> None:
             node.produce("strict", *valid, record).fails(code, message)
         node.produce("strict", *valid, value_schema_id=1).fails(42206, "avro")
         node.call("POST /topics/strict", {"records": valid}, Content_Type="application/json").fails(41501, "/raw")
+        twice = b'{"records": [{"key": 1}], "records": [{"key": 2}]}'
+        node.call("POST /topics/strict", twice, Content_Type="application/vnd.kafka.json.v1+json").fails(42206, "twice")
         node.produce("unborn").fails(42206, "at least one")
         equal((contents(node, "strict"), "unborn" in node.call("GET /topics").ok()), ([], False))
 

@@ -206,6 +206,8 @@ def logins() -> None:
         equal(node.register("secret-value", 1, tls=certified)["id"], 1)
         for options in [{"tls": tls}, basic("bob:wrong"), {"tls": tls, "Authorization": f"Bearer {Issuer.token('key', aud='other')[0]}"}]:
             equal(node.call("GET /subjects", **options)["error_code"], 401)
+        invalid = {"tls": tls, "Authorization": "Bearer expired"}
+        equal({node.call("GET /subjects", **invalid)["error_code"] for _ in range(80)}, {401, 429}, "the statuses of an invalid token")
         for bob in [basic("bob:b"), {"tls": tls, "Authorization": f"Bearer {Issuer.token('key', 'bob')[0]}"}]:
             equal(node.register("orders-value", 2, **bob)["id"], 2)
             equal(node.call("GET /subjects", **bob), ["orders-value"])
