@@ -27,9 +27,9 @@ COPY --from=build /files /
 
 FROM $BASE
 LABEL org.opencontainers.image.title=Milena org.opencontainers.image.licenses=Apache-2.0
-# CA certificates verify an OAuth issuer or an object store, and health checks use nc.
-RUN test -f /etc/ssl/certs/ca-certificates.crt -a -x /usr/bin/nc \
-    || (apt-get update && apt-get install --yes --no-install-recommends ca-certificates netcat-openbsd && rm -r /var/lib/apt/lists/*)
+# CA certificates verify an OAuth issuer or an object store, health checks use nc, and Kerberos needs its library.
+RUN test -f /etc/ssl/certs/ca-certificates.crt -a -x /usr/bin/nc -a -d /usr/share/doc/libgssapi-krb5-2 \
+    || (apt-get update && apt-get install --yes --no-install-recommends ca-certificates libgssapi-krb5-2 netcat-openbsd && rm -r /var/lib/apt/lists/*)
 COPY --from=files /bin/milena /usr/local/bin/milena
 COPY --from=files /share/doc/milena /usr/local/share/doc/milena
 COPY config/container /tmp/container
@@ -52,6 +52,8 @@ ENV MILENA_DEFAULT_LISTENERS=PLAINTEXT://:9092 \
     MILENA_BITNAMI_CONFIG=/bitnami/kafka/config:/opt/bitnami/kafka/config \
     MILENA_ENV_FILE=/etc/kafka/kafka.properties \
     MILENA_HEALTH_FILE=/dev/shm/milena-health
+# Kerberos must write its replay cache, even if the root file system is read-only.
+ENV KRB5RCACHEDIR=/dev/shm
 ENTRYPOINT ["/etc/kafka/docker/run"]
 # The first check follows one interval. --start-interval would fail in builders older than Docker 25.
 HEALTHCHECK --interval=3s --retries=30 --start-period=1m CMD ["/etc/kafka/docker/health-check"]

@@ -56,7 +56,8 @@ jobs:
         run: |
           rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component clippy,rustfmt
           sudo apt-get update
-          sudo apt-get install --yes kcat nginx tmux
+          sudo apt-get install --yes kcat nginx tmux faketime
+          sudo DEBIAN_FRONTEND=noninteractive apt-get install --yes krb5-kdc krb5-admin-server krb5-user libsasl2-modules-gssapi-mit
       - name: Allow user namespaces, in which the tests mount small disks
         run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
       - run: .ci/run

@@ -20,31 +20,48 @@ use milena_wire::model::shown;
 
 /// MIT's number for error 0 of RFC 4120, section 7.5.9. Its own errors follow from 128.
 const ERROR_BASE: i32 = -1_765_328_384;
+const CLIENT_UNKNOWN: i32 = 6;
+const SERVICE_UNKNOWN: i32 = 7;
+const PREAUTHENTICATION_FAILED: i32 = 24;
+const KDC_OVERLOADED: i32 = 29;
+const BAD_INTEGRITY: i32 = 31;
+const TICKET_EXPIRED: i32 = 32;
+const TICKET_NOT_YET_VALID: i32 = 33;
+const REPLAY: i32 = 34;
+const CLOCK_SKEW: i32 = 37;
+const BAD_KEY_VERSION: i32 = 44;
+const NO_KEY: i32 = 45;
+const NOT_IN_CACHE: i32 = 141;
+const REALM_UNKNOWN: i32 = 154;
+const KDC_UNREACHABLE: i32 = 156;
+const NO_CACHE: i32 = 195;
+const KDC_UNRESOLVED: i32 = 220;
+const NO_DEFAULT_REALM: i32 = 224;
+
 const MESSAGE_CHARS_MAX: usize = 600;
 
 /// Adds advice to an error of the library, and decides whether a retry may succeed.
 fn explain(error: &gssapi::Error) -> KerberosError {
     let (may_retry, advice) = match error.code.wrapping_sub(ERROR_BASE) {
-        6 => (false, "; check the principal and its realm"),
-        7 => (
+        CLIENT_UNKNOWN => (false, "; check the principal and its realm"),
+        SERVICE_UNKNOWN => (
             false,
             "; check sasl.kerberos.service.name and the broker's host name",
         ),
-        24 | 31 | 44 | 45 => (
+        PREAUTHENTICATION_FAILED | BAD_INTEGRITY | BAD_KEY_VERSION | NO_KEY => (
             false,
-            "; the keytab does not have the principal's current key version",
+            "; the keytab may lack the principal's current key version",
         ),
-        32 | 189 | 195 => (false, "; run kinit, or use a keytab"),
-        33 | 37 => (
+        TICKET_EXPIRED | NOT_IN_CACHE | NO_CACHE => (false, "; run kinit, or use a keytab"),
+        TICKET_NOT_YET_VALID | CLOCK_SKEW => (
             true,
             "; synchronize the clocks of the clients, the brokers and the KDC",
         ),
-        // An overloaded KDC, or a replay.
-        29 | 34 => (true, ""),
-        156 | 220 => (true, "; check that the KDC runs and is reachable"),
-        154 | 224 => (false, "; check krb5.conf, or name it in KRB5_CONFIG"),
-        // A positive code is an `errno`, such as that of a full disk.
-        _ => (error.code > 0 && error.code < 4096, ""),
+        KDC_OVERLOADED | REPLAY => (true, ""),
+        KDC_UNREACHABLE | KDC_UNRESOLVED => (true, "; check that the KDC runs and is reachable"),
+        REALM_UNKNOWN | NO_DEFAULT_REALM => (false, "; check krb5.conf, or name it in KRB5_CONFIG"),
+        // A small positive code is an `errno`, such as that of a full disk.
+        _ => ((1..4096).contains(&error.code), ""),
     };
     // The library quotes names from the peer's token.
     let message = format!("{}{advice}", shown(error).up_to(MESSAGE_CHARS_MAX));

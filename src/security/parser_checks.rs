@@ -13,6 +13,7 @@ use crate::keystore::{Keystore, Passwords};
 use crate::principal_mapping::PrincipalMapping;
 use crate::public_key::PublicKey;
 use crate::revocation::RevokedCertificates;
+use crate::sasl::kerberos::NameRules;
 use crate::sasl::{
     AccessToken, Account, BearerRules, ClientExchange, ClientLogin, Denied, Exchange, Jaas,
     JaasFile, Jwks, Login, Mechanism, PlainUsers, Rules, Step, Users, WrittenCredential,
@@ -149,12 +150,17 @@ pub fn jaas(input: &[u8]) {
 /// The release build of `regex` has no Unicode tables, so no translated pattern may need them.
 pub fn mapping_rules(input: &[u8]) {
     let text = String::from_utf8_lossy(input);
-    match PrincipalMapping::read(&text) {
-        Ok(mapping) => drop(mapping.principal("CN=Zoë,O=shop")),
-        Err(error) => assert!(
+    let of_certificates =
+        PrincipalMapping::read(&text).map(|rules| drop(rules.principal("CN=Zoë,O=shop")));
+    let of_kerberos = NameRules::read(&text).map(|rules| drop(rules.user("Zoë/shop@REALM", None)));
+    for error in [of_certificates, of_kerberos]
+        .into_iter()
+        .filter_map(Result::err)
+    {
+        assert!(
             !error.to_string().contains("Unicode") || text.contains("Unicode"),
             "{error}"
-        ),
+        );
     }
 }
 

@@ -46,7 +46,7 @@ CORE = ["librdkafka", "java", "durability", "failover", "transactions"]
 FOR_CLUSTERS = ["health", "dashboard", "lag-cluster", "failover", "rolling", "membership", "controllers", "share-cluster", "share-queue", "random-requests-cluster"]
 FOR_ONE_BROKER = ["lag", "problems", "unattended", "operations", "ephemeral", "dual-stack", "recovery", "runbooks", "ask", "waits", "importing", "mirrors", "sasl", "tls", "logins", "commands", "console", "tiering",
                   "tier-stores", "cloud-identities", "tier-recovery", "hold", "healing", "slowness", "access", "console-access", "registry", "guides", "random-requests",
-                  "rollback", "undelete", "tables", "http-api"]
+                  "rollback", "undelete", "tables", "http-api", "kerberos"]
 # Checks that assume a single broker, by suite. They are skipped on a cluster.
 CHECKS_FOR_ONE_BROKER = {
     "kcat": ["metadata of the cluster lists this broker as controller"],
@@ -451,6 +451,20 @@ def logins():
     return command, {**environment, **of_node, "GO_SUITE": program}
 
 
+def kerberos() -> tuple[list[str], dict[str, str]]:
+    """The package of the KDC cannot start a service, because it creates no realm."""
+    os.environ.setdefault("DEBIAN_FRONTEND", "noninteractive")
+    for program, package in [("krb5kdc", "krb5-kdc"), ("kadmin.local", "krb5-admin-server"), ("kinit", "krb5-user")]:
+        debian(program, package)
+    for program in ("kcat", "curl", "faketime"):
+        debian(program)
+    if not any(pathlib.Path("/usr/lib").glob("*/sasl2/libgssapiv2.so")):
+        debian("libsasl2-modules-gssapi-mit")
+    jars_of_kafka()
+    (sarama,), _ = go("sarama")()
+    return [sys.executable, str(SUITES_DIR / "kerberos")], {"SARAMA": sarama}
+
+
 def streams(suite: str = "streams") -> tuple[list[str], dict[str, str]]:
     command, environment = with_jars(suite)()
     jars = kafka.installed("kafka-streams", [("org.apache.kafka", "kafka-streams", kafka.VERSION)])
@@ -487,6 +501,7 @@ SUITES = {
     "sasl": with_jars("sasl"),
     "durability": with_jars("durability"),
     "logins": logins,
+    "kerberos": kerberos,
     "registry": registry,
     "guides": guides,
     "console": console,

@@ -32,7 +32,7 @@ def install_docker() -> None:
             unpack_programs(Path(scratch)).rename(USR)
         if not BASE_IMAGE.exists():
             archive = Path(scratch, "base.tar")
-            run("mmdebstrap", "--variant=apt", "--include=ca-certificates,netcat-openbsd,passwd",
+            run("mmdebstrap", "--variant=apt", "--include=ca-certificates,libgssapi-krb5-2,netcat-openbsd,passwd",
                 *(f"--dpkgopt=path-exclude=/usr/share/{name}/*" for name in ("doc", "locale", "man")), "trixie", archive, seconds=SECONDS)
             archive.rename(BASE_IMAGE)
 

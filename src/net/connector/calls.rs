@@ -186,15 +186,15 @@ impl Calls {
         waiting.chain(awaited.map(|sent| sent.deadline)).min()
     }
 
-    /// Fails the calls whose deadline has passed.
-    pub(super) fn expire(&mut self, now: Instant) {
+    /// Fails the calls whose deadline has passed. `cause` is why there is no connection, if known.
+    pub(super) fn expire(&mut self, now: Instant, cause: Option<&str>) {
         if self.next_deadline().is_none_or(|next| next > now) {
             return;
         }
         for _ in 0..self.waiting.len() {
             match self.waiting.pop_front() {
                 Some(call) if call.deadline <= now => {
-                    let reason = "it timed out in the send queue".to_owned();
+                    let reason = cause.unwrap_or("it timed out in the send queue").to_owned();
                     complete(Some(call.completion), Err(CallError::NotSent(reason)));
                 }
                 Some(call) => self.waiting.push_back(call),

@@ -34,6 +34,8 @@ pub(super) struct Task {
     random: Random,
     /// Whether the last attempt to connect reached the wrong broker, which is logged once.
     reached_wrong_node: bool,
+    /// Why the last attempt to connect failed, which explains a timeout during the next.
+    last_failure: Option<String>,
 }
 
 /// All handles of the connector were dropped.
@@ -49,6 +51,7 @@ impl Task {
             incoming,
             random,
             reached_wrong_node: false,
+            last_failure: None,
         }
     }
 
@@ -72,6 +75,7 @@ impl Task {
         };
         let connected = self.while_queueing(connecting).await?;
         self.log_wrong_node(connected.as_ref().err());
+        self.last_failure = None;
         match connected {
             Ok((transport, versions)) => self.serve_connection(transport, versions).await,
             Err(reason) => {
@@ -79,6 +83,7 @@ impl Task {
                 let Peer { host, port, .. } = &*self.peer;
                 let reason = format!("cannot connect to {host}:{port}: {reason}");
                 self.calls.unreachable(&reason);
+                self.last_failure = Some(reason);
                 Ok(())
             }
         }
@@ -116,7 +121,7 @@ impl Task {
                 if self.take_calls(cx).is_err() {
                     return Poll::Ready(Err(Dropped));
                 }
-                self.calls.expire(now);
+                self.calls.expire(now, self.last_failure.as_deref());
                 ready!(poll_timer(timer.as_mut(), cx, self.calls.next_deadline()));
             }
         })
@@ -149,7 +154,7 @@ impl Task {
                 if self.take_calls(cx).is_err() {
                     return Poll::Ready(Err(Dropped));
                 }
-                self.calls.expire(now);
+                self.calls.expire(now, self.last_failure.as_deref());
                 if let Poll::Ready(reason) = connection.poll(cx, now, &mut self.calls, options) {
                     return Poll::Ready(Ok(reason));
                 }

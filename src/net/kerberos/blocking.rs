@@ -10,8 +10,9 @@ use tokio::sync::{Semaphore, oneshot};
 
 use milena_security::sasl::kerberos::KerberosError::{self, Unavailable};
 
-/// How long a login waits. It is below the 10 seconds that Kafka's clients allow for a connection.
-pub(super) const DEADLINE: Duration = Duration::from_secs(8);
+/// How long a login waits. It is below the 5 seconds for which a command tries to connect. A later
+/// ticket still serves the next attempt.
+const DEADLINE: Duration = Duration::from_secs(4);
 const CALLERS_MAX: usize = 1024;
 
 type Outcome<T> = Result<T, KerberosError>;
@@ -89,7 +90,7 @@ mod tests {
         assert_eq!(
             stuck,
             Err(Unavailable(
-                "the KDC has not responded within 8s".to_owned()
+                "the KDC has not responded within 4s".to_owned()
             ))
         );
 

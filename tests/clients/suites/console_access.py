@@ -179,6 +179,14 @@ def single_sign_on(site: Site, node: harness.Milena) -> None:
         wait_until("the renewal is rejected", lambda: Provider.grants.clear() or "invalid_grant" in node.output())
         true(not is_signed_in(site), "the session continues")
         site.page.wait_for_url("**/login?*")
+    for claims in [{"sub": "other"}, {"aud": [CLIENT_ID, "other"]}, {"azp": CLIENT_ID}]:
+        with check(f"single sign-on: a renewed ID token with {claims} ends the session"):
+            sign_on(site, "carol", "carol")
+            count = node.output().count("another iss, sub, aud or azp")
+            with patch.object(Provider, "id_claims", claims):
+                wait_until("the renewal is rejected", lambda count=count: node.output().count("another iss, sub, aud or azp") > count)
+            true(not is_signed_in(site), "the session continues")
+            site.page.wait_for_url("**/login?*")
     with (check("single sign-on: with opaque access tokens, a renewal without an ID token keeps the user and the groups"),
           patch.object(Provider, "is_opaque", True), patch.object(Provider, "renewals", 0),
           patch.object(Provider, "id_claims", {"aud": [CLIENT_ID, "kafka"], "azp": CLIENT_ID, "sub": "erin", "groups": ["admins"]})):

@@ -206,6 +206,13 @@ func life(admin sarama.ClusterAdmin, name string, strategy sarama.BalanceStrateg
 }
 
 func main() {
+	if len(os.Args) == 5 && os.Args[1] == "kerberos" {
+		if err := listWithKerberos(os.Args[2], os.Args[3], os.Args[4]); err != nil {
+			fmt.Fprintln(os.Stderr, err)
+			os.Exit(1)
+		}
+		return
+	}
 	admin, err := sarama.NewClusterAdmin(bootstrap, settings())
 	if err != nil {
 		panic(err)
