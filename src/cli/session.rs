@@ -230,7 +230,7 @@ pub(super) fn read_json(path: &Path) -> Result<serde_json::Value, String> {
 }
 
 /// Takes the login from the JAAS file of `KAFKA_OPTS`, if the settings use SASL and have no
-/// `sasl.jaas.config`.
+/// `sasl.jaas.config` or keytab.
 fn add_jaas_file_login(settings: &mut Vec<(String, String)>) -> Result<(), String> {
     const JAAS: &str = "sasl.jaas.config";
     let upper_case = |key| {
@@ -239,7 +239,9 @@ fn add_jaas_file_login(settings: &mut Vec<(String, String)>) -> Result<(), Strin
             .to_ascii_uppercase()
     };
     let needs_login = upper_case("security.protocol").starts_with("SASL_")
-        && last_value(settings, JAAS).is_none();
+        && [JAAS, "sasl.kerberos.keytab"]
+            .iter()
+            .all(|key| last_value(settings, key).is_none());
     let mechanism = Some(upper_case("sasl.mechanism")).filter(|name| !name.is_empty());
     let found = login_modules().find(|(name, _)| *name == mechanism.as_deref().unwrap_or(GSSAPI));
     if needs_login && let Some((_, module)) = found {

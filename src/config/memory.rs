@@ -151,6 +151,7 @@ mod tests {
             replica.fetch.response.max.bytes=2097152
             milena.mirror.memory.bytes=8388608
             milena.tables.memory.bytes=16777216
+            milena.http.api.memory.bytes=33554432
             max.decompressed.message.bytes=8388608
             offsets.load.buffer.size=1048576
             transaction.state.log.load.buffer.size=1048576

@@ -267,6 +267,7 @@ impl ServerConfig {
             jaas_file::apply(file, &mut values, &listeners, &mut notices)?;
         }
         let sasl = sasl(&values, &listeners)?;
+        notices.extend(super::sasl::kerberos::notices(&values, &listeners));
         super::audit::validate(&values)?;
         let authorizer = authorizer(&values, &listeners, &mut notices)?;
         if purpose == Purpose::Server {

@@ -336,7 +336,7 @@ mod tests {
                 r#"{"a":[1,]}"#,
                 "a[1]: invalid JSON: expected value at line 1 column 1 of this value",
             ),
-            (r#"{"a":[1 2]}"#, "a: expected a comma or ], but found 2]}"),
+            (r#"{"a":[1 2]}"#, "a: expected a comma or ], but found 2"),
             (r#"{"a":[],}"#, "expected a string, but found }"),
             (
                 r#"{"a":[]"#,

@@ -10,7 +10,7 @@ mod tickets;
 
 use std::fs::File;
 
-pub use acceptor::{Accepting, Acceptor, KeytabAcceptor, check_keys, check_service};
+pub use acceptor::{Accepting, Acceptor, KeytabAcceptor, check_keys, check_service, default_realm};
 pub(crate) use tickets::Tickets;
 pub use tickets::check_login;
 
@@ -31,14 +31,28 @@ const REPLAY: i32 = 34;
 const CLOCK_SKEW: i32 = 37;
 const BAD_KEY_VERSION: i32 = 44;
 const NO_KEY: i32 = 45;
+const INVALID_CONFIG: i32 = 136;
 const NOT_IN_CACHE: i32 = 141;
 const REALM_UNKNOWN: i32 = 154;
 const KDC_UNREACHABLE: i32 = 156;
 const NO_CACHE: i32 = 195;
 const KDC_UNRESOLVED: i32 = 220;
 const NO_DEFAULT_REALM: i32 = 224;
+/// The errors of the parser of `krb5.conf`.
+const CONFIG_ERRORS: std::ops::Range<i32> = -1_429_577_728..-1_429_577_472;
 
 const MESSAGE_CHARS_MAX: usize = 600;
+
+fn is_wrong_key(error: &gssapi::Error) -> bool {
+    let code = error.code.wrapping_sub(ERROR_BASE);
+    [
+        PREAUTHENTICATION_FAILED,
+        BAD_INTEGRITY,
+        BAD_KEY_VERSION,
+        NO_KEY,
+    ]
+    .contains(&code)
+}
 
 /// Adds advice to an error of the library, and decides whether a retry may succeed.
 fn explain(error: &gssapi::Error) -> KerberosError {
@@ -48,7 +62,7 @@ fn explain(error: &gssapi::Error) -> KerberosError {
             false,
             "; check sasl.kerberos.service.name and the broker's host name",
         ),
-        PREAUTHENTICATION_FAILED | BAD_INTEGRITY | BAD_KEY_VERSION | NO_KEY => (
+        _ if is_wrong_key(error) => (
             false,
             "; the keytab may lack the principal's current key version",
         ),
@@ -59,7 +73,16 @@ fn explain(error: &gssapi::Error) -> KerberosError {
         ),
         KDC_OVERLOADED | REPLAY => (true, ""),
         KDC_UNREACHABLE | KDC_UNRESOLVED => (true, "; check that the KDC runs and is reachable"),
-        REALM_UNKNOWN | NO_DEFAULT_REALM => (false, "; check krb5.conf, or name it in KRB5_CONFIG"),
+        REALM_UNKNOWN | NO_DEFAULT_REALM | INVALID_CONFIG => {
+            (false, "; check krb5.conf, or the file in KRB5_CONFIG")
+        }
+        _ if CONFIG_ERRORS.contains(&error.code) => {
+            (false, "; check krb5.conf, or the file in KRB5_CONFIG")
+        }
+        _ if error.to_string().contains(".rcache2") => (
+            true,
+            "; set KRB5RCACHEDIR to a writable directory for the replay cache",
+        ),
         // A small positive code is an `errno`, such as that of a full disk.
         _ => ((1..4096).contains(&error.code), ""),
     };

@@ -116,6 +116,8 @@ functions! {
     gss_display_status(Status, u32, c_int, *const Oid, *mut u32, *mut Buffer) -> u32;
     gss_release_buffer(Status, *mut Buffer) -> u32;
     krb5_init_context(*mut Raw) -> i32;
+    krb5_get_host_realm(Raw, *const c_char, *mut *mut *const c_char) -> i32;
+    krb5_free_host_realm(Raw, *mut *const c_char) -> i32;
     krb5_cc_resolve(Raw, *const c_char, *mut Raw) -> i32;
     krb5_cc_destroy(Raw, Raw) -> i32;
     krb5_free_context(Raw);
@@ -230,8 +232,7 @@ impl Name {
         Name::import(text, &PRINCIPAL_NAME)
     }
 
-    /// Resolves `SERVICE@HOST` by the rules of `krb5.conf`, which may use DNS. Without a host, it
-    /// stands for the service on any host.
+    /// Resolves `SERVICE@HOST` by the rules of `krb5.conf`, which may use DNS.
     pub fn host_service(text: &str) -> Result<Name> {
         Name::import(text, &HOST_SERVICE_NAME)
     }
@@ -321,21 +322,44 @@ impl Credential {
     }
 }
 
+/// Runs calls of the Kerberos library below GSSAPI. They receive its context, and `name` as a C string.
+fn with_kerberos<T>(
+    name: &str,
+    calls: impl FnOnce(&Library, Raw, *const c_char) -> Option<T>,
+) -> Option<T> {
+    let (library, name) = (library().ok()?, c_string(name).ok()?);
+    let mut context = null_mut();
+    // SAFETY: the context is used only after its creation has succeeded, and is released once.
+    unsafe {
+        ((library.krb5_init_context)(&mut context) == 0).then_some(())?;
+        let result = calls(library, context, name.as_ptr());
+        (library.krb5_free_context)(context);
+        result
+    }
+}
+
 /// Deletes a ticket cache. One in memory would otherwise last as long as the process.
 pub fn destroy_cache(name: &str) {
-    let (Ok(library), Ok(name)) = (library(), c_string(name)) else {
-        return;
-    };
-    let (mut context, mut cache) = (null_mut(), null_mut());
-    // SAFETY: each object is used only after its creation has succeeded, and is released once.
-    unsafe {
-        if (library.krb5_init_context)(&mut context) == 0 {
-            if (library.krb5_cc_resolve)(context, name.as_ptr(), &mut cache) == 0 {
-                (library.krb5_cc_destroy)(context, cache);
-            }
-            (library.krb5_free_context)(context);
-        }
-    }
+    let mut cache = null_mut();
+    // SAFETY: the arguments are live, and destroying the cache releases its handle.
+    with_kerberos(name, |library, context, name| unsafe {
+        ((library.krb5_cc_resolve)(context, name, &mut cache) == 0)
+            .then(|| (library.krb5_cc_destroy)(context, cache))
+    });
+}
+
+/// Returns the realm that `krb5.conf` assigns to a host, if any. It does not use DNS.
+pub fn host_realm(host: &str) -> Option<String> {
+    let mut realms = null_mut();
+    // SAFETY: on success, `realms` is a list of C strings that ends with null, and is released once.
+    let realm = with_kerberos(host, |library, context, host| unsafe {
+        ((library.krb5_get_host_realm)(context, host, &mut realms) == 0).then_some(())?;
+        let first =
+            (!(*realms).is_null()).then(|| CStr::from_ptr(*realms).to_string_lossy().into_owned());
+        (library.krb5_free_host_realm)(context, realms);
+        first
+    });
+    realm.filter(|realm| !realm.is_empty())
 }
 
 /// The keys that a client and a service share.

@@ -3,11 +3,12 @@
 //! Reading opens no file. [`KerberosConfig::check`] does, before a start.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 
 use super::{JAAS, MECHANISMS, enables, key_name, lifetime_ms, own_logins, setting};
 use crate::values::StaticValues;
-use crate::{ConfigError, Listeners, Notice};
-use milena_net::kerberos::{check_keys, check_login, check_service};
+use crate::{ConfigError, Listener, Listeners, Notice};
+use milena_net::kerberos::{check_keys, check_login, check_service, default_realm};
 use milena_security::sasl::Jaas;
 use milena_security::sasl::kerberos::{GSSAPI, KerberosError, KerberosLogin, KerberosService};
 
@@ -55,6 +56,11 @@ impl KerberosConfig {
         let mut checked = BTreeSet::new();
         let mut warnings = Vec::new();
         for (listener, (service, _)) in &self.listeners {
+            if service.rules.needs_default_realm() && default_realm().is_none() {
+                warnings.push(Notice::Warned(format!(
+                    "krb5.conf has no default_realm, so the rule DEFAULT of listener {listener} accepts no principal"
+                )));
+            }
             if !service.can_log_in || !checked.insert((&service.principal, &service.keytab)) {
                 continue;
             }
@@ -89,6 +95,32 @@ pub(crate) fn read(
     }
     [config.inter_broker, config.controller] = own_logins(values, listeners, login)?;
     Ok(config)
+}
+
+/// Warns about each listener whose clients would ask the KDC for another principal.
+pub(crate) fn notices(values: &StaticValues, listeners: &Listeners) -> Vec<Notice> {
+    let config = read(values, listeners).unwrap_or_default();
+    let notice = |listener: &Listener| {
+        let (service, _) = config.listeners.get(&listener.name)?;
+        let name = service.principal.split('@').next()?;
+        let (service_name, host) = name.split_once('/').unwrap_or((name, ""));
+        let configured = setting(values, &listener.name, GSSAPI, "sasl.kerberos.service.name");
+        // Clients resolve an address to a name.
+        let advertised = Some(&*listener.advertised.host)
+            .filter(|host| !host.is_empty() && host.parse::<IpAddr>().is_err());
+        let expected = format!(
+            "{}/{}",
+            configured.as_deref().unwrap_or(service_name),
+            advertised.unwrap_or(host)
+        );
+        (!expected.eq_ignore_ascii_case(name)).then(|| {
+            Notice::Warned(format!(
+                "listener {} has the principal {name}, but by advertised.listeners and sasl.kerberos.service.name, its clients ask for {expected}",
+                listener.name
+            ))
+        })
+    };
+    listeners.open.iter().filter_map(notice).collect()
 }
 
 fn login(

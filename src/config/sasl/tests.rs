@@ -102,15 +102,15 @@ fn invalid_settings_are_rejected_with_a_remedy() {
         .collect();
     assert!(!messages.iter().any(|message| message.contains("secret")));
     expect![[r#"
-        listener SASL_PLAINTEXT uses SASL, but sasl.enabled.mechanisms has GSSAPI (Kerberos), which is not supported; choose from PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER
-        listener SASL_PLAINTEXT uses SASL, but sasl.enabled.mechanisms has plain, which is not a supported mechanism; choose from PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER
+        listener SASL_PLAINTEXT uses GSSAPI (Kerberos), the default of sasl.enabled.mechanisms, but has no keytab; set sasl.enabled.mechanisms to another mechanism, or listener.name.sasl_plaintext.gssapi.sasl.jaas.config=com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true keyTab="PATH" principal="kafka/HOST@REALM";
+        listener SASL_PLAINTEXT uses SASL, but sasl.enabled.mechanisms has plain, which is not a supported mechanism; choose from PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER, GSSAPI
         listener SASL_PLAINTEXT uses SASL, but sasl.enabled.mechanisms is empty; set it to SCRAM-SHA-256, for example
         listener SASL_PLAINTEXT enables PLAIN but has no users; set listener.name.sasl_plaintext.plain.sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required user_alice="PASSWORD";
         listener.name.sasl_plaintext.plain.sasl.jaas.config cannot be used: the semicolon at its end is missing (in a properties file, end each continued line with a backslash); write it as org.apache.kafka.common.security.plain.PlainLoginModule required username="NAME" password="PASSWORD";
         listener.name.sasl_plaintext.plain.sasl.jaas.config cannot be used: sasl.jaas.config names ScramLoginModule, but PLAIN requires PlainLoginModule
-        listener SASL_PLAINTEXT uses SASL, but sasl.mechanism.inter.broker.protocol has GSSAPI (Kerberos), which is not supported; choose from PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER
+        sasl.mechanism.inter.broker.protocol=GSSAPI is not among sasl.enabled.mechanisms=SCRAM-SHA-256 of listener SASL_PLAINTEXT; set it to one of those, or add it there
         this node needs credentials for listener SASL_PLAINTEXT of other nodes; set username and password in listener.name.sasl_plaintext.scram-sha-256.sasl.jaas.config
-        sasl.mechanism.inter.broker.protocol=SCRAM-SHA-256 is not among sasl.enabled.mechanisms=PLAIN of listener SASL_PLAINTEXT; add it there
+        sasl.mechanism.inter.broker.protocol=SCRAM-SHA-256 is not among sasl.enabled.mechanisms=PLAIN of listener SASL_PLAINTEXT; set it to one of those, or add it there
         controller listener CONTROLLER has SCRAM-SHA-256 in sasl.enabled.mechanisms, but controller listeners do not support SCRAM; set listener.name.controller.sasl.enabled.mechanisms=PLAIN
         listener SASL_PLAINTEXT enables OAUTHBEARER but has no keys to verify tokens; set sasl.oauthbearer.jwks.endpoint.url to the issuer's JWKS URL
         sasl.oauthbearer.jwks.endpoint.url=keys.json is not a supported URL; it must start with https://, http:// or file://

@@ -2,7 +2,8 @@
 //! login, so a rotated one applies at once.
 
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
 
 use super::blocking::Slots;
 use super::{LibraryContext, check_keytab, explain, keytab_name, tickets};
@@ -11,6 +12,7 @@ use milena_security::sasl::kerberos::{AcceptedTicket, KerberosError, KerberosSer
 
 /// The threads of one listener. They bound the CPU that clients can use before they log in.
 const THREADS: usize = 2;
+const CHECK_DEADLINE: Duration = Duration::from_secs(10);
 
 /// The verification of one ticket.
 pub type Accepting<'a> = Pin<Box<dyn Future<Output = Result<AcceptedTicket, KerberosError>> + 'a>>;
@@ -53,7 +55,13 @@ pub fn check_service(service: &KerberosService) -> Result<(), String> {
 
 /// Checks a listener's keys against the KDC, by logging in to the listener as its own principal.
 pub fn check_keys(service: &KerberosService) -> Result<(), KerberosError> {
-    accept(service, &tickets::token_for_itself(service)?).map(drop)
+    let (service, (sender, receiver)) = (service.clone(), mpsc::channel());
+    let check = move || accept(&service, &tickets::token_for_itself(&service)?).map(drop);
+    std::thread::spawn(move || sender.send(check()));
+    let late = format!("the KDC has not responded within {CHECK_DEADLINE:?}");
+    receiver
+        .recv_timeout(CHECK_DEADLINE)
+        .unwrap_or(Err(KerberosError::Unavailable(late)))
 }
 
 fn accept(service: &KerberosService, token: &[u8]) -> Result<AcceptedTicket, KerberosError> {
@@ -84,22 +92,22 @@ fn explain_to_client(error: &gssapi::Error, service: &KerberosService) -> Kerber
 
 fn verify(service: &KerberosService, token: &[u8]) -> Result<(Context, Vec<u8>), gssapi::Error> {
     let keytab = keytab_name(&service.keytab);
-    let accept_as = |name: &Name| {
-        let credential = Credential::acquire(Some(name), Usage::Accept, &[(c"keytab", &keytab)])?;
+    let accept_as = |name: Option<&Name>| {
+        let credential = Credential::acquire(name, Usage::Accept, &[(c"keytab", &keytab)])?;
         Context::accept(&credential, token)
     };
     let principal = Name::principal(&service.principal)?;
     // Some tools write a wrong key version, which Java tolerates. The library tries keys of any
-    // version only for a name without a host, so the principal must be compared afterwards.
+    // version only without a name, so the principal must be compared afterwards.
     let with_any_version = || {
-        let (service_name, _) = service.principal.split_once('/')?;
-        let (context, reply) = accept_as(&Name::host_service(service_name).ok()?).ok()?;
+        let (context, reply) = accept_as(None).ok()?;
         (context.principals().ok()?.1 == principal.text().ok()?).then_some((context, reply))
     };
-    accept_as(&principal).or_else(|error| with_any_version().ok_or(error))
+    accept_as(Some(&principal)).or_else(|error| with_any_version().ok_or(error))
 }
 
-fn default_realm() -> Option<String> {
+/// Returns the `default_realm` of `krb5.conf`.
+pub fn default_realm() -> Option<String> {
     let name = Name::principal("a").and_then(|name| name.text()).ok()?;
     name.strip_prefix("a@").map(str::to_owned)
 }

@@ -8,13 +8,13 @@ use std::collections::BTreeMap;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep};
 
 use super::blocking::{Slots, on_thread};
-use super::{LibraryContext, check_keytab, explain, keytab_name};
+use super::{LibraryContext, check_keytab, explain, is_wrong_key, keytab_name};
 use milena_platform::gssapi::{self, Context, Credential, Name, Usage};
 use milena_security::sasl::kerberos::KerberosError::{self, Rejected};
 use milena_security::sasl::kerberos::{
@@ -25,6 +25,7 @@ use milena_security::sasl::kerberos::{
 const HOSTS_MAX: usize = 1024;
 /// How long the error of a failed request is returned without a new request.
 const FAILURE_BACKOFF: Duration = Duration::from_secs(1);
+const WRONG_KEY_BACKOFF: Duration = Duration::from_secs(60);
 /// The bounds of the pause after a failed renewal.
 const RETRY_MIN: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(60);
@@ -175,9 +176,10 @@ impl Host {
     fn obtain_from(&self, source: &TicketSource) -> Result<(Ticket, Begun), KerberosError> {
         let cache = Arc::new(Cache::open(source, self.login.principal.as_deref())?);
         let (service, host) = (&self.login.service_name, &self.name);
-        // Java uses the host name as it is. The library's rules cover aliases and other realms.
+        let realm = gssapi::host_realm(host).map(|realm| format!("@{realm}"));
+        // Java uses the host name as it is. The library's rules cover addresses and aliases.
         let names = [
-            ServiceName::Principal(format!("{service}/{host}")),
+            ServiceName::Principal(format!("{service}/{host}{}", realm.unwrap_or_default())),
             ServiceName::Resolved(format!("{service}@{host}")),
         ];
         first_success(names.into_iter().map(|service| {
@@ -292,8 +294,9 @@ impl Cache {
         let principal = cache.principal().map_err(|error| explain(&error))?;
         check_keytab(path, principal.as_ref()).map_err(Rejected)?;
         let store = [(c"ccache", &*name), (c"client_keytab", &keytab_name(path))];
-        Credential::acquire(principal.as_ref(), Usage::Initiate, &store)
-            .map_err(|error| explain(&error))?;
+        unless_key_was_rejected(path, cache.principal.as_deref(), || {
+            Credential::acquire(principal.as_ref(), Usage::Initiate, &store).map(drop)
+        })?;
         Ok(cache)
     }
 
@@ -309,6 +312,31 @@ impl Cache {
         }
         Credential::acquire(self.principal()?.as_ref(), Usage::Initiate, &store)
     }
+}
+
+/// Runs a login with a keytab, unless the KDC has recently rejected that file's key. Repeated
+/// attempts could lock the account, also for the nodes that have the right key.
+fn unless_key_was_rejected(
+    path: &str,
+    principal: Option<&str>,
+    log_in: impl FnOnce() -> Result<(), gssapi::Error>,
+) -> Result<(), KerberosError> {
+    type Key = (String, Option<SystemTime>, Option<String>);
+    static REJECTED: Mutex<BTreeMap<Key, (KerberosError, Instant)>> = Mutex::new(BTreeMap::new());
+    let modified = std::fs::metadata(path).and_then(|metadata| metadata.modified());
+    let key = (path.to_owned(), modified.ok(), principal.map(str::to_owned));
+    let mut rejected = lock(&REJECTED);
+    rejected.retain(|_, (_, until)| Instant::now() < *until);
+    if let Some((error, _)) = rejected.get(&key) {
+        return Err(error.clone());
+    }
+    drop(rejected);
+    log_in().map_err(|error| {
+        if is_wrong_key(&error) {
+            lock(&REJECTED).insert(key, (explain(&error), Instant::now() + WRONG_KEY_BACKOFF));
+        }
+        explain(&error)
+    })
 }
 
 impl Drop for Cache {

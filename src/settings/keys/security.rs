@@ -118,6 +118,6 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .doc("In Kafka, the minimum time between two Kerberos logins, in milliseconds.")
         .deviates("Without effect: a failed request to the KDC is repeated after a second at the earliest."),
     list("sasl.kerberos.principal.to.local.rules", "DEFAULT")
-        .per_listener()
+        .at_start_here()
         .doc("The rules that map a Kerberos principal to a user name. `DEFAULT` takes the first component of a principal of the default realm."),
 ];

@@ -7,7 +7,6 @@
 use super::{KerberosError, NameRules};
 use crate::Principal;
 use crate::sasl::{Login, Step};
-use milena_wire::model::shown;
 
 /// The bit for "no security layer", and a buffer size of 0.
 const NO_LAYER: [u8; 4] = [1, 0, 0, 0];
@@ -37,7 +36,6 @@ pub struct AcceptedTicket {
 /// The broker's side.
 pub struct KerberosServer {
     context: Box<dyn SecurityContext>,
-    client: String,
     user: Principal,
     has_offered: bool,
 }
@@ -51,7 +49,6 @@ impl KerberosServer {
         let user = rules.user(&ticket.client, ticket.default_realm.as_deref())?;
         let mut server = KerberosServer {
             context: ticket.context,
-            client: ticket.client,
             user: Principal::user(user),
             has_offered: false,
         };
@@ -84,19 +81,12 @@ impl KerberosServer {
             return self.offer().map(Step::Challenge);
         }
         let choice = self.context.unwrap(message)?;
-        let Some(([1, ..], authorization_id)) = choice.split_first_chunk::<4>() else {
+        // An authorization id may follow. As in Kafka it has no effect, because only the ticket names
+        // the user. Python's clients put the service's name there.
+        if !matches!(choice[..], [1, _, _, _, ..]) {
             return KerberosError::rejected(
                 "the client requires a security layer; use SASL_SSL for encryption",
             );
-        };
-        let without_realm = self.client.split('@').next().unwrap_or_default();
-        let own_names = ["", &self.client, without_realm, &self.user.name];
-        if !own_names.map(str::as_bytes).contains(&authorization_id) {
-            return KerberosError::rejected(format!(
-                "the authorization id {} does not name the client {}",
-                shown(String::from_utf8_lossy(authorization_id)),
-                shown(&self.client)
-            ));
         }
         Ok(Step::Done(
             Vec::new(),
@@ -209,14 +199,11 @@ mod tests {
     }
 
     #[test]
-    fn the_choice_must_be_signed_without_a_layer_and_for_the_client() {
-        let cases: [(&[u8], bool); 10] = [
+    fn the_choice_must_be_signed_and_without_a_layer_and_cannot_change_the_user() {
+        let cases: [(&[u8], bool); 7] = [
             (b"signed \x01\0\0\0", true),
             (b"signed \x01\x01\0\0alice/laptop@TEST", true),
-            (b"signed \x01\0\0\0alice/laptop", true),
-            (b"signed \x01\0\0\0alice", true),
-            (b"signed \x01\0\0\0admin", false),
-            (b"signed \x01\0\0\0alice/laptop@OTHER", false),
+            (b"signed \x01\0\0\0admin", true),
             (b"signed \x04\0\0\0", false),
             (b"signed \x01", false),
             (b"\x01\0\0\0", false),
@@ -225,7 +212,8 @@ mod tests {
         for (choice, is_accepted) in cases {
             let (mut server, offer) = server(b"");
             assert_eq!(offer, b"signed \x01\0\0\0");
-            assert_eq!(server.answer(choice).is_ok(), is_accepted, "{choice:?}");
+            let is_alice = matches!(server.answer(choice), Ok(Step::Done(_, login)) if &*login.principal.name == "alice");
+            assert_eq!(is_alice, is_accepted, "{choice:?}");
         }
         assert!(server(b"proof").0.answer(b"signed \x01\0\0\0").is_err());
     }

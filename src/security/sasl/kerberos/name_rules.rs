@@ -41,7 +41,18 @@ impl NameRules {
             .map(str::trim)
             .filter(|rule| !rule.is_empty());
         let rules = rules.map(|rule| Rule::read(rule, &syntax));
-        rules.collect::<Result<_, _>>().map(NameRules)
+        let rules = rules.collect::<Result<Vec<_>, _>>()?;
+        if rules.is_empty() {
+            return Err(InvalidRule(
+                "without a rule, nobody can log in; write DEFAULT".to_owned(),
+            ));
+        }
+        Ok(NameRules(rules))
+    }
+
+    /// Whether one of the rules is `DEFAULT`.
+    pub fn needs_default_realm(&self) -> bool {
+        self.0.iter().any(|rule| matches!(rule, Rule::Default))
     }
 
     /// Returns the user name of a principal such as `kafka/host@REALM`.
@@ -69,7 +80,8 @@ impl NameRules {
             }
             Some(user) => Ok(user),
             None => KerberosError::rejected(format!(
-                "no rule in sasl.kerberos.principal.to.local.rules applies to {name}"
+                "no rule in sasl.kerberos.principal.to.local.rules applies to {name}; the default realm is {}",
+                default_realm.unwrap_or("not set in the broker's krb5.conf")
             )),
         }
     }
@@ -209,6 +221,7 @@ mod tests {
     #[test]
     fn invalid_rules_are_rejected_when_they_are_read() {
         for rule in [
+            "",
             "default",
             "RULE:[1:$2]",
             "RULE:[1:$]",

@@ -6,6 +6,7 @@ use super::{GSSAPI, LOGIN_MODULE, NameRules};
 use crate::sasl::Jaas;
 
 const SERVICE_NAME: &str = "sasl.kerberos.service.name";
+const KEYTAB: &str = "sasl.kerberos.keytab";
 const RENEW_FACTOR: &str = "sasl.kerberos.ticket.renew.window.factor";
 const RULES: &str = "sasl.kerberos.principal.to.local.rules";
 /// The keytab of a module that names none.
@@ -115,6 +116,11 @@ impl KerberosLogin {
             kinit: setting("sasl.kerberos.kinit.cmd").unwrap_or_else(|| "kinit".to_owned()),
         };
         let sources = match jaas {
+            Some(_) if setting(KEYTAB).is_some() => {
+                return Err(format!(
+                    "{KEYTAB} conflicts with sasl.jaas.config; set only one"
+                ));
+            }
             Some(jaas) => {
                 jaas.check_module(GSSAPI, LOGIN_MODULE)?;
                 let cache = (flag(jaas, "useTicketCache") == Some(true)).then(cache);
@@ -125,7 +131,7 @@ impl KerberosLogin {
                         .chain(cache),
                 )
             }
-            None => vec![setting("sasl.kerberos.keytab").map_or_else(cache, TicketSource::Keytab)],
+            None => vec![setting(KEYTAB).map_or_else(cache, TicketSource::Keytab)],
         };
         if sources.is_empty() {
             return Err(format!(
@@ -202,6 +208,7 @@ mod tests {
             &[(SERVICE_NAME, "b")],
         );
         assert!(conflict.unwrap_err().contains("conflicts"));
+        assert!(login(Some("useTicketCache=true"), &[(KEYTAB, "/a")]).is_err());
         assert!(login(None, &[(RENEW_FACTOR, "0")]).is_err());
     }
 }

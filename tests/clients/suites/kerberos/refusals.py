@@ -129,6 +129,24 @@ def messages(kdc: Kdc, node: harness.Broker) -> None:
         has(login_error("Krb5LoginModule required useTicketCache=true;"), "run kinit")
         has(config_check(valid, 0), "the configuration is valid")
 
+    with check("a rejected key is sent to the KDC once"):
+        failures = kdc.output().count("PREAUTH_FAILED")
+        login_error(stale)
+        equal(kdc.output().count("PREAUTH_FAILED") - failures, 1)
+
+    with check("config check warns about another host's principal and a missing default realm"):
+        has(config_check(kdc.jaas("kafka/far@HOME"), 0), "warning", "its clients ask for kafka/localhost")
+        pathlib.Path("realmless.conf").write_text(pathlib.Path(kdc.config).read_text().replace("default_realm = HOME", ""))
+        has(config_check(valid, 0, "env", "KRB5_CONFIG=realmless.conf"), "warning", "no default_realm")
+
+    with check("a host's realm in krb5.conf comes before the default realm"):
+        kdc.keytab("kafka/localhost@OTHER")
+        pathlib.Path("other.conf").write_text(pathlib.Path(kdc.config).read_text().replace("default_realm = HOME", "default_realm = OTHER"))
+        file = kdc.client_file("alice@HOME")
+        harness.run(
+            "env", "KRB5_CONFIG=other.conf", harness.milena_binary(), "topics", "--list", "-b", node.bootstrap, "--command-config", file
+        )
+
     with check("config check names a wrong clock and a missing library"):
         config = kdc.write_config("unsynchronized.conf", "kdc_timesync = 0")
         has(config_check(valid, 0, "env", f"KRB5_CONFIG={config}", "faketime", "+1 hour"), "warning", "synchronize the clocks")
