@@ -182,10 +182,10 @@ def single_sign_on(site: Site, node: harness.Milena) -> None:
     for claims in [{"sub": "other"}, {"aud": [CLIENT_ID, "other"]}, {"azp": CLIENT_ID}]:
         with check(f"single sign-on: a renewed ID token with {claims} ends the session"):
             sign_on(site, "carol", "carol")
-            count = node.output().count("another iss, sub, aud or azp")
             with patch.object(Provider, "id_claims", claims):
-                wait_until("the renewal is rejected", lambda count=count: node.output().count("another iss, sub, aud or azp") > count)
-            true(not is_signed_in(site), "the session continues")
+                wait_until("the session has ended", lambda: not is_signed_in(site))
+            # The audit log only counts the repetitions of an event.
+            await_event(node, error="the renewed ID token has another iss, sub, aud or azp claim")
             site.page.wait_for_url("**/login?*")
     with (check("single sign-on: with opaque access tokens, a renewal without an ID token keeps the user and the groups"),
           patch.object(Provider, "is_opaque", True), patch.object(Provider, "renewals", 0),

@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 from realm import Kdc
 
 import harness
-from checks import check, equal, has
+from checks import check, equal, has, true
 from harness import milena, wait_until
 
 HANDSHAKE, AUTHENTICATE = 17, 36
@@ -129,10 +129,17 @@ def messages(kdc: Kdc, node: harness.Broker) -> None:
         has(login_error("Krb5LoginModule required useTicketCache=true;"), "run kinit")
         has(config_check(valid, 0), "the configuration is valid")
 
-    with check("a rejected key is sent to the KDC once"):
-        failures = kdc.output().count("PREAUTH_FAILED")
-        login_error(stale)
-        equal(kdc.output().count("PREAUTH_FAILED") - failures, 1)
+    with check("a broker does not send a rejected key to the KDC again"):
+        admin = kdc.client_file("alice@HOME")
+        source = kdc.client_file("stale/localhost@HOME", bootstrap_servers=node.bootstrap)
+        failures = [kdc.output().count("PREAUTH_FAILED")]
+        for name in ("first", "second"):
+            create = ["mirrors", "--create", "--mirror", name, "--mirror-config", source]
+            has(milena(*create, "-b", node.bootstrap, "--command-config", admin, status=1).text, "current key version")
+            failures.append(kdc.output().count("PREAUTH_FAILED"))
+            # An error is also repeated for a second, whatever its cause.
+            time.sleep(1.5)
+        true(failures[0] < failures[1] == failures[2], f"the KDC's failures were {failures}")
 
     with check("config check warns about another host's principal and a missing default realm"):
         has(config_check(kdc.jaas("kafka/far@HOME"), 0), "warning", "its clients ask for kafka/localhost")
@@ -172,6 +179,7 @@ def run(kdc: Kdc) -> None:
         harness.Milena,
         "refusals",
         f"listener.name.sasl_plaintext.gssapi.sasl.jaas.config={kdc.jaas('kafka/localhost@HOME', keytab)}",
+        f"milena.mirror.kerberos.keytabs={kdc.keytab('stale/localhost@HOME')}",
         "milena.registry.enable=true",
         "milena.http.api.enable=true",
         *(f"milena.{name}.listener=127.0.0.1:{port}" for name, port in ports.items()),
