@@ -13,6 +13,7 @@ pub mod affinity;
 mod api_versions;
 mod audit;
 pub mod authorization;
+pub mod client_connection;
 pub mod client_metrics;
 mod cluster_view;
 pub mod cold_read_limits;

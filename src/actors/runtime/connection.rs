@@ -27,7 +27,7 @@ impl From<Transport> for Opening {
 }
 
 /// Sends a connection and the state of its service to another thread.
-type HandOver<S> = Box<dyn FnOnce(Box<Suspended>, S)>;
+pub type HandOver<S> = Box<dyn FnOnce(Box<Suspended>, S)>;
 
 /// Runs one connection and stops when it closes or moves.
 pub struct ConnectionActor<S: Service> {
@@ -57,8 +57,8 @@ impl<S: Service + Unpin> ConnectionActor<S> {
 
     /// Sets the function that takes the connection when its service wants to move.
     #[must_use]
-    pub fn movable(mut self, hand_over: impl FnOnce(Box<Suspended>, S) + 'static) -> Self {
-        self.hand_over = Some(Box::new(hand_over));
+    pub fn movable(mut self, hand_over: HandOver<S>) -> Self {
+        self.hand_over = Some(hand_over);
         self
     }
 }

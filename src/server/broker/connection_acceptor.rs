@@ -19,10 +19,11 @@ use crate::handles::{Handles, LoginRules};
 use crate::monitoring::EndOffsetsOfNode;
 use milena_actors::mover::Mover;
 use milena_actors::runtime::compute_threads::ComputeThreads;
-use milena_actors::runtime::connection::{ConnectionActor, Opening};
+use milena_actors::runtime::connection::Opening;
 use milena_actors::runtime::panic_watch::{OnPanic, PanicWatch};
 use milena_actors::runtime::placement::Placement;
 use milena_api::affinity::ThreadLoads;
+use milena_api::client_connection;
 use milena_api::client_metrics::ClientMetrics;
 use milena_api::cold_read_limits::ColdReadLimits;
 use milena_api::connection::Connection;
@@ -402,9 +403,8 @@ impl ConnectionAcceptor {
                 });
             }
         };
-        ConnectionActor::new(opening, service, self.context.clone(), slot, watch)
-            .movable(hand_over)
-            .start();
+        let context = self.context.clone();
+        client_connection::start(opening, service, context, slot, watch, Box::new(hand_over));
     }
 }
 
