@@ -176,10 +176,11 @@ class KafkaTraffic(Traffic):
         workload = self.workload
         received = self.totals["received"]
         transactional = {"transactional.id": workload.name} if workload.transaction_records else {}
+        batches = {"batch.size": workload.batch_bytes} if workload.batch_bytes else {}
         self.producer = self.spawn(self.command(
             "produce", rate=workload.rate, producers=workload.producers, keys=workload.keys,
             transaction_records=workload.transaction_records,
-            **{"linger.ms": 5, "compression.type": workload.codec or "none", **transactional}))
+            **{"linger.ms": 5, "compression.type": workload.codec or "none", **transactional, **batches}))
         self.wait_until("the first record", lambda: self.totals["received"] > received)
         self.start_window()
 

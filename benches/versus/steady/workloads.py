@@ -19,6 +19,8 @@ class Workload:
     groups: int = 1
     # The number of distinct keys, or 0 for records without keys.
     keys: int = 0
+    # The producer's batch.size, or 0 for its default.
+    batch_bytes: int = 0
     # The remaining client options need librdkafka.
     codec: str = ""
     tls: bool = False
@@ -46,6 +48,7 @@ COMPARED = [
     MANY,
     Workload("three-java", "Three nodes, Java client", client="java", nodes=3),
     Workload("three", "Three nodes, librdkafka", nodes=3, has_floor=True),
+    Workload("three-64k", "Three nodes, librdkafka with batch.size=65536", nodes=3, batch_bytes=65_536, has_floor=True),
     Workload("three-trimmed", "Three nodes, librdkafka, 32 MiB of each log cached", nodes=3,
              milena_settings=(f"milena.log.cache.bytes={32 << 20}",)),
 ]

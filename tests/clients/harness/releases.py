@@ -19,12 +19,16 @@ def extract(commit: str, directory: pathlib.Path, *paths: str) -> pathlib.Path:
 
 
 def previous_binary() -> pathlib.Path:
-    """Return the release build of the previous release. The first call builds it."""
-    binary = CACHE / f"milena-{PREVIOUS}"
+    """Return the release build of the previous release. The first call builds it.
+
+    It has the compiler settings of the shared build directory, so its instructions can be compared with those of a build there.
+    """
+    binary = CACHE / f"milena-{PREVIOUS}-incremental"
     if not binary.exists():
         with tempfile.TemporaryDirectory() as scratch:
             source = extract(PREVIOUS, pathlib.Path(scratch))
-            run("cargo", "build", "--locked", "--release", "--target-dir=target", cwd=source, seconds=None)
+            settings = ROOT / ".ci/incremental.toml"
+            run("cargo", "build", "--locked", "--release", "--target-dir=target", "--config", settings, cwd=source, seconds=None)
             CACHE.mkdir(parents=True, exist_ok=True)
             shutil.move(source / "target/release/milena", binary)
     return binary
