@@ -21,7 +21,6 @@ fn install_release_hook() {
 
 /// Forces a collection. mimalloc skips the purge while another thread purges, so the last of several
 /// concurrent callers repeats it. With a lock, a starved low-priority thread would delay flushes.
-#[allow(unsafe_code, reason = "the mimalloc crate does not wrap this call")]
 fn collect() {
     const ATTEMPTS_MAX: usize = 4;
     static CALLERS: AtomicUsize = AtomicUsize::new(0);
@@ -31,8 +30,7 @@ fn collect() {
         if CALLERS.fetch_add(1, Ordering::SeqCst) > 0 {
             HAS_OVERLAPPED.store(true, Ordering::SeqCst);
         }
-        // SAFETY: any thread may call this at any time. It frees only empty pages.
-        unsafe { libmimalloc_sys::mi_collect(true) };
+        mimalloc::collect(true);
         let is_last = CALLERS.fetch_sub(1, Ordering::SeqCst) == 1;
         if !is_last || !HAS_OVERLAPPED.swap(false, Ordering::SeqCst) {
             return;

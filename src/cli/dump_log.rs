@@ -9,7 +9,7 @@ use std::sync::Arc;
 use clap::Args;
 
 use super::session::Format;
-use super::{dump_records, fail, print};
+use super::{dump_records, fail, print_part};
 use crate::client_properties::read_file;
 use crate::dump_records::BATCH_BYTES_MAX;
 use milena_client::internal_records::{Decoded, Fields, InternalTopic};
@@ -80,7 +80,7 @@ pub(super) fn run(arguments: &DumpLogArguments) -> ExitCode {
         let dumped = if arguments.output == Some(Format::Json) {
             dump_records::print_json(path)
         } else {
-            print(&format!("Dumping {}\n", path.display()));
+            print_part(&format!("Dumping {}\n", path.display()));
             arguments.dump(path)
         };
         if let Err(message) = dumped {
@@ -118,7 +118,7 @@ impl DumpLogArguments {
         match extension {
             Some("log") => {
                 if let Some(base) = base {
-                    print(&format!("Log starting offset: {base}\n"));
+                    print_part(&format!("Log starting offset: {base}\n"));
                 }
                 self.log(path, bytes.get(..self.max_bytes).unwrap_or(&bytes))
             }
@@ -168,7 +168,7 @@ impl DumpLogArguments {
         };
         while let Some(batch) = all.next() {
             let (header, batch) = batch.map_err(|error| damaged(position, error.to_string()))?;
-            print(&batch_line(&header, batch, position));
+            print_part(&batch_line(&header, batch, position));
             if self.deep_iteration || self.print_data_log || self.decoder().is_some() {
                 self.records(&header, batch, &mut scratch)
                     .map_err(|error| damaged(position, error.to_string()))?;
@@ -178,7 +178,7 @@ impl DumpLogArguments {
         let rest = all.rest().len();
         if rest > 0 && self.max_bytes == usize::MAX {
             let name = path.file_name().unwrap_or_default().to_string_lossy();
-            print(&format!(
+            print_part(&format!(
                 "Found {rest} invalid bytes at the end of {name}\n"
             ));
         }
@@ -211,7 +211,7 @@ impl DumpLogArguments {
                         .map(|value| format!("payload: {}", text(value))),
                 );
             }
-            print(&format!("{}\n", fields.join(" ")));
+            print_part(&format!("{}\n", fields.join(" ")));
         }
         Ok(())
     }
@@ -253,7 +253,7 @@ fn check_index(path: &Path) -> Result<(), String> {
     });
     checked.map_err(|error| error.to_string())?;
     damage.map_or(Ok(()), Err)?;
-    print(&format!("{} passed sanity check.\n", path.display()));
+    print_part(&format!("{} passed sanity check.\n", path.display()));
     Ok(())
 }
 
@@ -262,7 +262,7 @@ fn aborted_transactions(bytes: &[u8]) -> Option<()> {
     let (entries, rest) = bytes.as_chunks();
     for entry in entries {
         let aborted = AbortedTransaction::decode(entry)?;
-        print(&format!(
+        print_part(&format!(
             "version: 0 producerId: {} firstOffset: {} lastOffset: {} lastStableOffset: {}\n",
             aborted.producer_id.0,
             aborted.first_offset,
@@ -286,7 +286,7 @@ fn producers(snapshot: &[u8]) -> Result<(), String> {
                 batch.timestamp.0
             )
         });
-        print(&format!(
+        print_part(&format!(
             "producerId: {} producerEpoch: {} coordinatorEpoch: {} currentTxnFirstOffset: {} lastTimestamp: {} {}\n",
             id.0,
             entry.producer_epoch.0,
@@ -397,8 +397,8 @@ fn index<const SIZE: usize>(bytes: &[u8], line: impl Fn(&[u8; SIZE]) -> String) 
         .take_while(|(at, entry)| *at == 0 || entry.iter().any(|byte| *byte != 0))
         .map(|(_, entry)| line(entry))
         .collect();
-    print(&lines);
+    print_part(&lines);
     if !rest.is_empty() {
-        print(&format!("Found {} invalid bytes at the end\n", rest.len()));
+        print_part(&format!("Found {} invalid bytes at the end\n", rest.len()));
     }
 }

@@ -40,6 +40,7 @@ mod offsets;
 mod option_scopes;
 mod partition_files;
 mod perf;
+mod printing;
 mod produce;
 mod profiles;
 mod quorum;
@@ -76,12 +77,13 @@ mod verify_bucket;
 mod why;
 
 use std::ffi::OsString;
-use std::io::{IsTerminal as _, Write as _};
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
+use self::printing::{fail, print, print_error, print_part, print_unescaped, warn};
 use self::sources::SourceArguments;
 use milena_config::{Notice, Place, StaticValues};
 
@@ -368,7 +370,7 @@ pub fn main() -> ExitCode {
     }
     // A broker runs for a long time, and does not need the parser.
     drop((root, matches));
-    run(arguments)
+    printing::final_status(run(arguments))
 }
 
 /// Returns the configuration sources in the command line of a `kafka-server-start` process.
@@ -507,44 +509,6 @@ fn values_set(values: &StaticValues) -> String {
             Some(format!("{} = {} ({place})\n", key.name, values.shown(key)))
         })
         .collect()
-}
-
-/// Prints to standard output. On a terminal, control characters are escaped.
-fn print(text: &str) -> ExitCode {
-    if std::io::stdout().is_terminal() {
-        return print_unescaped(&terminal::escape_controls(text));
-    }
-    print_unescaped(text)
-}
-
-/// Prints to standard output. A closed pipe (`| head`) is not an error.
-fn print_unescaped(text: &str) -> ExitCode {
-    let mut output = std::io::stdout().lock();
-    // Flush, because a prompt does not end with a newline.
-    match output
-        .write_all(text.as_bytes())
-        .and_then(|()| output.flush())
-    {
-        Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => {
-            fail(&format!("cannot write to standard output: {error}"))
-        }
-        _ => ExitCode::SUCCESS,
-    }
-}
-
-/// Prints a warning on standard error.
-fn warn(message: &str) {
-    let message = terminal::escape_controls(message);
-    let _ = writeln!(std::io::stderr().lock(), "warning: {message}");
-}
-
-/// Prints an error message to standard error and returns exit status 1.
-fn fail(message: &str) -> ExitCode {
-    let message = terminal::escape_controls(message);
-    let mut errors = std::io::stderr().lock();
-    let name = terminal::styled(terminal::ERROR, "milena:", &errors);
-    let _ = writeln!(errors, "{name} {message}");
-    ExitCode::FAILURE
 }
 
 #[cfg(test)]

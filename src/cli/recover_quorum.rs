@@ -149,7 +149,7 @@ fn recover(node: &Node, arguments: &RecoverQuorumArguments) -> Result<String, Er
     let Some(MetaProperties { cluster_id, .. }) = read_meta_properties(&*node.disk, source)? else {
         return refuse(format!("{} has no meta.properties", source.display()));
     };
-    super::print(&describe(source, &cluster_id, &log));
+    super::print_part(&describe(source, &cluster_id, &log));
     let Some(address) = &node.quorum.address else {
         let reason = format!(
             "node {} has no controller listener, so it cannot be the voter. If its log is the newest, copy its meta.properties and quorum/ to a controller, and run this command there with --from",
@@ -164,7 +164,7 @@ fn recover(node: &Node, arguments: &RecoverQuorumArguments) -> Result<String, Er
     node.check_cluster(&cluster_id)?;
     node.check_log(&log, arguments.from.is_some())?;
     let has_log = node.has_log()?;
-    super::print(&plan(node, &log, has_log));
+    super::print_part(&plan(node, &log, has_log));
     if !arguments.execute {
         return Ok(DRY_RUN.to_owned());
     }
@@ -300,7 +300,7 @@ fn confirm(arguments: &RecoverQuorumArguments) -> Result<(), Error> {
     if arguments.force {
         return Ok(());
     }
-    super::print("Type yes to continue: ");
+    super::print_part("Type yes to continue: ");
     let mut answer = String::new();
     if std::io::stdin().read_line(&mut answer).is_ok() && answer.trim() == "yes" {
         return Ok(());
@@ -436,12 +436,12 @@ fn rejoin(
         // The metadata disk is new, or an earlier run was interrupted after it had moved the log.
         Ok(None) => return rejoin_without_log(node, arguments),
         Ok(Some(log)) => {
-            super::print(&describe(&node.metadata, &cluster_id, &log));
+            super::print_part(&describe(&node.metadata, &cluster_id, &log));
             loss_by_rejoining(node.id, &log, recovered)?
         }
         Err(error) => format!("unknown, because the log cannot be read: {error}"),
     };
-    super::print(&format!(
+    super::print_part(&format!(
         "Plan:\n  - Move this node's metadata log to {}. All partition data stays unchanged.\n  \
          - At its next start, the node replicates the metadata from the recovered quorum.\n\n\
          What may be lost: {loss}.\n\n",
@@ -457,7 +457,7 @@ fn rejoin(
 
 /// Creates an empty metadata log, without which a node that has partitions refuses to start.
 fn rejoin_without_log(node: &Node, arguments: &RecoverQuorumArguments) -> Result<String, Error> {
-    super::print(&format!(
+    super::print_part(&format!(
         "Plan:\n  - Create an empty metadata log in {}. All partition data stays unchanged.\n  \
          - At its next start, the node replicates the metadata from the quorum.\n\n\
          What may be lost: nothing. If the metadata disk is only not mounted, mount it instead.\n\n",

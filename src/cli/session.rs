@@ -23,7 +23,7 @@ use super::kafka_scripts::is_running_as_script;
 use super::signals::interruptible;
 use super::table::Table;
 use super::terminal::{HEADER, escape_controls, escape_json_controls, styled};
-use super::{fail, foreign_settings, java_options, warn};
+use super::{fail, foreign_settings, java_options, print_error, warn};
 use crate::client_properties::{CONTROLLERS, SERVERS, last_value};
 use crate::client_properties::{properties_of, read_file, warn_about_ignored};
 use crate::profiles::{self, AddressSource};
@@ -425,7 +425,7 @@ fn execute(
         Ok(status) => ExitCode::from(status),
         Err(Failure { message, status }) => {
             if !message.is_empty() {
-                fail(&message);
+                print_error(&message);
             }
             ExitCode::from(status)
         }
@@ -585,7 +585,7 @@ impl Session {
     /// Reports the failure of one item and raises the exit status. The command continues with the
     /// other items.
     pub(super) fn failed(&self, name: impl Display, error: &ClientError) {
-        fail(&format!("{}: {error}", shown(name)));
+        print_error(&format!("{}: {error}", shown(name)));
         let status = match error {
             ClientError::Undecided(_) => UNDECIDED,
             _ => FAILED,

@@ -47,7 +47,7 @@ pub(super) fn verify(directory: &Path) -> ExitCode {
     match verify_directory(directory) {
         Ok(tally) => conclude(&tally),
         Err(message) => {
-            super::fail(&message);
+            super::print_error(&message);
             ExitCode::from(FAILED)
         }
     }
@@ -67,9 +67,9 @@ fn conclude(tally: &Tally) -> ExitCode {
         counted(tally.damaged, "damaged place", "damaged places"),
         counted(tally.notes, "note", "notes"),
     );
-    super::print(&summary);
+    super::print_part(&summary);
     for message in &tally.failed {
-        super::fail(message);
+        super::print_error(message);
     }
     match (tally.failed.is_empty(), tally.damaged) {
         (false, _) => ExitCode::from(FAILED),
@@ -202,7 +202,7 @@ impl Tally {
             Weight::Damage => self.damaged += 1,
             Weight::Note => self.notes += 1,
         }
-        super::print(&format!("{finding}\n"));
+        super::print_part(&format!("{finding}\n"));
     }
 
     fn count(&mut self, path: &Path, checked: Result<Checked, StorageError>) {

@@ -11,5 +11,5 @@ use serde_json::{Value, json};
 fn print_event(name: &str, mut fields: Value) {
     fields["name"] = json!(name);
     fields["timestamp"] = json!(Utc::now().timestamp_millis());
-    super::print(&format!("{fields}\n"));
+    super::print_part(&format!("{fields}\n"));
 }

@@ -85,18 +85,18 @@ fn verify_bucket(sources: &SourceArguments, depth: Depth) -> ExitCode {
         Ok(tally) => {
             if tally.snapshots > 0 {
                 let count = tally.snapshots;
-                super::print(&format!(
+                super::print_part(&format!(
                     "intact snapshots of compacted partitions: {count}\n"
                 ));
             }
-            super::print(&format!(
+            super::print_part(&format!(
                 "partitions: {}, intact segments: {} ({} bytes), problems: {}\n",
                 tally.partitions, tally.segments, tally.bytes, tally.problems
             ));
             ExitCode::from(u8::from(tally.problems > 0))
         }
         Err(message) => {
-            super::fail(&message);
+            super::print_error(&message);
             ExitCode::from(FAILED)
         }
     }
@@ -110,7 +110,7 @@ async fn verify(config: ServerConfig, depth: Depth) -> Result<Tally, RestoreErro
     let Some(owner) = tier.owner().await? else {
         return Err(RestoreError::Unused(location));
     };
-    super::print(&format!(
+    super::print_part(&format!(
         "{location} belongs to cluster {}\n",
         shown(&owner)
     ));
@@ -244,6 +244,6 @@ async fn verify_partition(
 impl Tally {
     fn report(&mut self, place: &str, error: impl std::fmt::Display) {
         self.problems += 1;
-        super::print(&format!("{place}: {error}\n"));
+        super::print_part(&format!("{place}: {error}\n"));
     }
 }

@@ -62,9 +62,9 @@ impl CatchUpRate {
         let cost = (bytes.saturating_mul(1_000_000) / rate).min(DELAY_MAX_MICROS);
         let earliest = now.0.saturating_sub(CREDIT_MS).saturating_mul(1000);
         let after = |paid_at: u64| paid_at.max(earliest).saturating_add(cost);
-        let (Ok(before) | Err(before)) =
-            self.paid_at
-                .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |it| Some(after(it)));
+        let before = self
+            .paid_at
+            .update(Ordering::Relaxed, Ordering::Relaxed, after);
         Moment(after(before) / 1000)
     }
 }

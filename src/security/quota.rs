@@ -174,11 +174,9 @@ impl TokenBucket {
         let cost = ((amount / per_second * 1e6) as u64).min(most);
         let earliest = at(now).saturating_sub(micros(saved));
         let latest = at(now).saturating_add(most);
-        let pay = |paid: u64| Some(paid.max(earliest).saturating_add(cost).min(latest));
-        // The closure always returns `Some`, so the update cannot fail.
-        let _ = self
-            .paid_until
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, pay);
+        let pay = |paid: u64| paid.max(earliest).saturating_add(cost).min(latest);
+        self.paid_until
+            .update(Ordering::Relaxed, Ordering::Relaxed, pay);
         self.used_at.store(at(now), Ordering::Relaxed);
         self.debt(now)
     }

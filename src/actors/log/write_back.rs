@@ -63,8 +63,8 @@ impl UnflushedBytes {
         self.forget_swept(share);
         let bytes = std::mem::take(&mut share.bytes);
         // A sweep on another thread may have taken the bytes just now.
-        let subtract = |dirty: u64| Some(dirty.saturating_sub(bytes));
-        let _ = self.dirty.fetch_update(Relaxed, Relaxed, subtract);
+        let subtract = |dirty: u64| dirty.saturating_sub(bytes);
+        self.dirty.update(Relaxed, Relaxed, subtract);
         self.guard(bytes, false)
     }
 

@@ -81,7 +81,7 @@ impl LogDirs {
             let deleted = BTreeSet::from_iter(deleted.filter(|_| copy.is_none()));
             let is_retained = copy
                 .is_some_and(|copy| matches!(dirs.retain_offline(&location.dir, &copy), Ok(true)));
-            let remaining = Some(&location.dir).filter(|_| !is_retained);
+            let remaining = (!is_retained).then_some(&location.dir);
             let copies = location.duplicates.iter().chain(remaining);
             for dir in copies.filter(|dir| !dir.device.is_offline()) {
                 if let Ok(true) = delete_if_among(&dir.device, &name, &deleted, unique) {

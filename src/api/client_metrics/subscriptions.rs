@@ -28,7 +28,7 @@ pub(super) struct ClientSubscription {
 impl ClientSubscription {
     pub(super) fn id(&self) -> i32 {
         let prefixes = self.metrics.iter();
-        let bytes = prefixes.flat_map(|prefix| prefix.bytes().chain([b',']));
+        let bytes = prefixes.flat_map(|prefix| prefix.bytes().chain(*b","));
         let hash = bytes.fold(u64::from(self.interval_ms), |hash, byte| {
             SplitMix64::value_at(hash, u64::from(byte))
         });

@@ -79,7 +79,7 @@ pub(super) fn read_ahead(
         input.framing = framing;
         loop {
             if is_terminal {
-                crate::print(">");
+                crate::print_part(">");
             }
             let mut items = Vec::new();
             let result = input.read_batch(&mut items);
@@ -182,7 +182,7 @@ impl<R: Read> Input<R> {
                     let bytes_max = self.bytes_max;
                     return Err(InputError::TooLong { line, bytes_max });
                 }
-                Some(item) => item.bytes.extend([b'\n'].into_iter().chain(bytes)),
+                Some(item) => item.bytes.extend(std::iter::once(b'\n').chain(bytes)),
             }
             if depth == 0 {
                 break;

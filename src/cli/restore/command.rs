@@ -67,7 +67,7 @@ async fn restore(
         crate::warn(&format!("{error}; using an older backup, if there is one"));
     }
     let now = Clock::system().wall();
-    crate::print(&describe(&bucket.tier.location(), &contents, now));
+    crate::print_part(&describe(&bucket.tier.location(), &contents, now));
     if !arguments.execute {
         return Ok("dry run: stop all nodes of the old cluster, then add --execute\n".to_owned());
     }
@@ -75,7 +75,7 @@ async fn restore(
     let bucket = bucket.with_controller(arguments.controller_dir.as_deref(), controller_id)?;
     let seconds = bucket.quiet_period(&contents).as_secs();
     if seconds > 0 {
-        crate::print(&format!(
+        crate::print_part(&format!(
             "waiting {seconds} s to confirm that the old cluster has stopped\n"
         ));
     }

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::Command;
 use crate::session::{Done, Failure};
-use crate::{fail, registry, warn};
+use crate::{print_error, registry, warn};
 use milena_registry::client::Copied;
 
 #[derive(Debug, Args)]
@@ -58,7 +58,7 @@ impl Command<'_> {
             ));
         }
         for failure in &failures {
-            fail(failure);
+            print_error(failure);
         }
         if failures.is_empty() {
             return Ok(());

@@ -353,7 +353,7 @@ impl Accumulator {
         let take =
             |free_memory: isize| (in_any_case || free_memory >= bytes).then(|| free_memory - bytes);
         let order = Ordering::Relaxed;
-        self.free_memory.fetch_update(order, order, take).is_ok()
+        self.free_memory.try_update(order, order, take).is_ok()
     }
 
     /// Returns reserved bytes to `buffer.memory`.

@@ -43,7 +43,7 @@ impl Network for Pipes {
     fn connect(&self, _: &str, _: u16) -> Connecting {
         let refused = self
             .refusals
-            .fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| {
+            .try_update(Ordering::SeqCst, Ordering::SeqCst, |left| {
                 left.checked_sub(1)
             });
         let (ours, theirs) = tokio::io::duplex(self.pipe_bytes);

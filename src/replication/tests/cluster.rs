@@ -160,7 +160,7 @@ impl Cluster {
             37 => drop(pick(&mut self.fetches, which)),
             38 => drop(pick(&mut self.responses, which)),
             39..=52 => self.round(id),
-            53 => self.paused = Some(id).filter(|_| !which.is_multiple_of(4)),
+            53 => self.paused = (!which.is_multiple_of(4)).then_some(id),
             _ => self.wait(Duration::from_millis(2 * which as u64), id),
         }
         self.check();

@@ -5,8 +5,7 @@
 
 use std::num::NonZeroU32;
 
-use aes::cipher::generic_array::GenericArray;
-use aes::cipher::{BlockDecrypt, KeyInit};
+use aes::cipher::{Block, BlockCipherDecrypt, KeyInit};
 use ring::{digest, hmac, pbkdf2};
 
 use super::KeystoreError;
@@ -254,7 +253,7 @@ impl Cipher {
 }
 
 /// Decrypts in CBC mode and removes the padding. Invalid padding indicates a wrong password.
-fn decrypt_blocks<C: BlockDecrypt, E>(
+fn decrypt_blocks<C: BlockCipherDecrypt, E>(
     cipher: Result<C, E>,
     vector: &[u8],
     data: &[u8],
@@ -266,8 +265,9 @@ fn decrypt_blocks<C: BlockDecrypt, E>(
     }
     let mut plain = data.to_vec();
     let mut before = vector;
-    for (block, encrypted) in plain.chunks_mut(size).zip(data.chunks(size)) {
-        cipher.decrypt_block(GenericArray::from_mut_slice(block));
+    let (blocks, _) = Block::<C>::slice_as_chunks_mut(&mut plain);
+    for (block, encrypted) in blocks.iter_mut().zip(data.chunks(size)) {
+        cipher.decrypt_block(block);
         for (byte, previous) in block.iter_mut().zip(before) {
             *byte ^= previous;
         }

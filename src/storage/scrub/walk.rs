@@ -408,7 +408,7 @@ impl Walk {
         };
         Ok(Checked {
             // A length beyond the end of the file cannot be used to find the next batch.
-            header: Some(header).filter(|_| size <= left),
+            header: (size <= left).then_some(header),
             fault,
         })
     }

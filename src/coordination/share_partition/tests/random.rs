@@ -92,8 +92,8 @@ impl Run {
             LogBatch {
                 offsets: start..end,
                 is_deliverable: random.percent(85),
-                due: Some(Moment(random.below(30_000)))
-                    .filter(|_| config.is_scheduled && random.percent(50)),
+                due: (config.is_scheduled && random.percent(50))
+                    .then(|| Moment(random.below(30_000))),
             }
         });
         let log = log.take(40).collect();

@@ -86,7 +86,10 @@ fn run_catching_panics<T: Send + 'static>(
     });
     let thread = thread::Builder::new().name(format!("seed {seed}"));
     thread
-        .spawn(|| Some(run()).filter(|_| !HAS_PANICKED.get()))
+        .spawn(|| {
+            let result = run();
+            (!HAS_PANICKED.get()).then_some(result)
+        })
         .unwrap()
         .join()
         .ok()

@@ -4,8 +4,6 @@ use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
-use actix::prelude::*;
-
 use super::super::*;
 use super::fixture::*;
 use crate::log::LogActor;

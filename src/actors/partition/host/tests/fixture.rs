@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use actix::prelude::*;
 use bytes::BytesMut;
 
 use super::super::*;
