@@ -23,8 +23,8 @@ defaults:
     shell: bash
 
 env:
-  # A fixed version, because a new clippy can fail unchanged code.
-  RUSTUP_TOOLCHAIN: "1.95"
+  # The rust-version of Cargo.toml. It is fixed, because a new clippy can fail unchanged code.
+  RUSTUP_TOOLCHAIN: "1.100"
   # The runners have little disk space.
   CARGO_INCREMENTAL: "0"
   CARGO_PROFILE_DEV_DEBUG: "false"
@@ -38,18 +38,18 @@ jobs:
       - uses: actions/checkout@v5
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.11"
+          python-version-file: .python-version
       - uses: actions/setup-java@v5
         with:
           distribution: temurin
-          java-version: "17"
+          java-version: "25"
       - uses: actions/setup-go@v6
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           cache: false
       - uses: actions/setup-node@v5
         with:
-          node-version: "20"
+          node-version: "26"
       - uses: mamba-org/setup-micromamba@v2
       # The runner's image has Maven and Chromium.
       - name: Install the tools
@@ -73,22 +73,11 @@ jobs:
       RUSTUP_TOOLCHAIN: stable
     steps:
       - uses: actions/checkout@v5
+      - uses: actions/setup-python@v6
+        with:
+          python-version-file: .python-version
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
       - run: .ci/full hosts
-
-  minimum-rust:
-    if: github.event_name != 'schedule'
-    runs-on: ubuntu-24.04
-    timeout-minutes: 90
-    steps:
-      - uses: actions/checkout@v5
-      - name: Allow user namespaces, in which the tests mount small disks
-        run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
-      - name: Test with the rust-version of Cargo.toml
-        run: |
-          RUSTUP_TOOLCHAIN=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
-          rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
-          cargo test --locked --no-fail-fast
 
   macos:
     if: github.event_name != 'schedule'
@@ -102,15 +91,19 @@ jobs:
   packages:
     if: github.event_name != 'pull_request' && github.event_name != 'schedule'
     runs-on: ubuntu-24.04
-    timeout-minutes: 200
+    timeout-minutes: 260
     steps:
       - uses: actions/checkout@v5
+      - uses: actions/setup-python@v6
+        with:
+          python-version-file: .python-version
       # The runner's image has Helm.
       - name: Install the tools
         run: |
-          rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --target aarch64-unknown-linux-gnu,aarch64-apple-darwin
+          rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component llvm-tools \
+            --target aarch64-unknown-linux-gnu,aarch64-apple-darwin
           sudo apt-get update
-          sudo apt-get install --yes build-essential python3-venv unzip qemu-user libc6-arm64-cross debhelper buildah
+          sudo apt-get install --yes build-essential openssl unzip qemu-user libc6-arm64-cross debhelper buildah
       - run: packaging/build
         env:
           MILENA_BASE_IMAGE: docker.io/library/debian:trixie-slim
@@ -128,7 +121,7 @@ jobs:
       - uses: actions/checkout@v5
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.11"
+          python-version-file: .python-version
       - uses: actions/download-artifact@v7
         with:
           name: packages
@@ -145,6 +138,6 @@ jobs:
           "$(brew --prefix)/bin/bash" scenarios.sh record_is_kept
       - name: Test the wheel
         run: |
-          pip install confluent-kafka==2.16.1 pytest==8.4.2 target/packages/milena-*-macosx_*.whl
+          pip install confluent-kafka==2.16.2 pytest==9.2.0 target/packages/milena-*-macosx_*.whl
           cp -r python/tests "$RUNNER_TEMP/tests"
           cd "$RUNNER_TEMP" && pytest -q tests

@@ -11,7 +11,6 @@ import pathlib
 import subprocess
 import sys
 from collections.abc import Iterator, Sequence
-from typing import TypeVar
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 os.environ.setdefault("MILENA_CLIENTS_CACHE", str(pathlib.Path.home() / ".cache" / "milena-clients"))
@@ -28,8 +27,6 @@ JVM_OPTIONS = ["-Xmx1G", "-Xms1G", "-server", "-XX:+UseG1GC", "-XX:MaxGCPauseMil
                "-Djava.awt.headless=true"]
 # Deleted topics of one load must not be written back to the disk during the next.
 KAFKA_OVERRIDES = ["log.segment.delete.delay.ms=1000"]
-
-Server = TypeVar("Server", harness.Broker, harness.Cluster)
 
 
 def broker(kind: str, directory: pathlib.Path, overrides: Sequence[str] = (), port: int | None = None) -> harness.Broker:
@@ -57,7 +54,7 @@ def cluster(kind: str, directory: pathlib.Path | str, overrides: Sequence[str] =
 
 
 @contextlib.contextmanager
-def running(*servers: Server) -> Iterator[dict[str, Server]]:
+def running[Server: (harness.Broker, harness.Cluster)](*servers: Server) -> Iterator[dict[str, Server]]:
     """Start the servers, provide them by kind, and discard them afterwards."""
     try:
         for server in servers:

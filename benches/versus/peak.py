@@ -9,6 +9,7 @@ import collections
 import os
 import pathlib
 import re
+import signal
 import statistics
 import sys
 import tempfile
@@ -27,7 +28,7 @@ TOOL_OPTIONS = ["-Xmx512M", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20", "-XX:MaxI
 STEADY_STATE = re.compile(r"steady state records sent, ([\d.]+) records/sec.* (\d+) ms 50th.* (\d+) ms 99th")
 # Kafka is warm when a round costs it at least this share of the previous round's CPU.
 FALLING = 0.95
-WARM_UP_ROUNDS_MAX = 6
+WARM_UP_ROUNDS_MAX = 15
 COLUMNS = ["Produced, records/s", "p50, ms", "p99, ms", "CPU per produced record, µs", "Consumed, records/s", "CPU per consumed record, µs"]
 
 Server = harness.Broker | harness.Cluster
@@ -103,6 +104,7 @@ def main() -> None:
     options = parser.parse_args()
     if options.records < 3 or options.rounds < 1:
         parser.error("there must be at least three records and one round")
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
     harness.Milena.final_overrides = ["milena.deleted.retention.ms=0", *options.override]
     print("| Nodes | Batches | Server |", " | ".join(COLUMNS), "|\n" + "|---" * (3 + len(COLUMNS)) + "|")
     for nodes in options.nodes:

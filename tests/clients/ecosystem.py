@@ -36,7 +36,7 @@ DEBEZIUM_MYSQL = [DEBEZIUM[0], ("io.debezium", "debezium-connector-mysql", DEBEZ
 MYSQL = "9.3"
 SPRING_KAFKA = [("org.springframework.kafka", "spring-kafka", "4.2.0"), LOGGER]
 # Faust cannot import a newer aiokafka.
-CHANGELOGS = ["quixstreams==3.28.1", "faust-streaming==0.15.3", "aiokafka==0.14.0"]
+CHANGELOGS = ["quixstreams==3.28.2", "faust-streaming==0.15.6", "aiokafka==0.15.0"]
 TELEGRAF = "1.37.2"
 TELEGRAF_PLUGINS = "custom,inputs.kafka_consumer,outputs.kafka,inputs.file,outputs.file,parsers.influx,serializers.influx"
 RSYSLOG_PACKAGES = ["rsyslog", "rsyslog-kafka", "libestr0", "libfastjson4", "librdkafka1"]

@@ -18,10 +18,10 @@ SUITES_DIR = HERE / "suites"
 # Every suite can import the other suites' modules and the harness.
 PYTHONPATH = f"{SUITES_DIR}:{HERE}"
 
-PYTHON_PACKAGES = ["confluent-kafka==2.16.1", "kafka-python==3.0.12", "aiokafka==0.14.0", "lz4==4.4.5", "python-snappy==0.7.3",
-                   "zstandard==0.25.0", "cramjam==2.14.0"]
-TABLE_PACKAGES = [PYTHON_PACKAGES[0], "pyiceberg[pyarrow]==0.12.0", "fastavro==1.12.1", "grpcio-tools==1.86.1", "pytz==2025.2",
-                  *(f"{name}==1.5.5" for name in ("duckdb", "duckdb-extensions", "duckdb-extension-avro", "duckdb-extension-httpfs",
+PYTHON_PACKAGES = ["confluent-kafka==2.16.2", "kafka-python==3.0.13", "aiokafka==0.15.0", "lz4==4.4.5", "python-snappy==0.7.3",
+                   "zstandard==0.26.0", "cramjam==2.15.1"]
+TABLE_PACKAGES = [PYTHON_PACKAGES[0], "pyiceberg[pyarrow]==0.12.0", "fastavro==1.16.0", "grpcio-tools==1.86.1", "pytz==2026.6",
+                  *(f"{name}==2.0.0" for name in ("duckdb", "duckdb-extensions", "duckdb-extension-avro", "duckdb-extension-httpfs",
                                                   "duckdb-extension-iceberg"))]
 HTTP_PACKAGES = [PYTHON_PACKAGES[0], "kafka-bridge-client==0.7.1", "kafka-mcp==2.4.4", "schemathesis==4.32.5"]
 KAFKAJS = "2.2.4"
@@ -130,13 +130,13 @@ def build(command, **options):
         raise RuntimeError((error.stderr + error.stdout).decode(errors="replace").strip()) from None
 
 
-def python(name: str = "python", packages: list[str] = PYTHON_PACKAGES, base: str = sys.executable) -> str:
+def python(name: str = "python", packages: list[str] = PYTHON_PACKAGES) -> str:
     """The interpreter of a virtual environment, by default the one with the Python clients."""
     home = CACHE / name
     stamp = home / ".complete"
-    wanted = "\n".join(packages)
+    wanted = "\n".join([sys.version, *packages])
     if not stamp.exists() or stamp.read_text() != wanted:
-        quiet([base, "-m", "venv", str(home)])
+        quiet([sys.executable, "-m", "venv", "--clear", str(home)])
         quiet([str(home / "bin" / "pip"), "install", "-q", "--disable-pip-version-check", *packages])
         stamp.write_text(wanted)
     return str(home / "bin" / "python")
@@ -149,11 +149,8 @@ def script(name):
 
 
 def http_api() -> tuple[list[str], dict[str, str]]:
-    needs("micromamba")
     jars_of_kafka()
-    # kafka-mcp needs a newer Python than Debian 12 has.
-    base = stores.conda("python-3.12", "python=3.12") / "bin/python"
-    return [python("http-python", HTTP_PACKAGES, str(base)), str(SUITES_DIR / "http_api")], {"OTEL_SDK_DISABLED": "true"}
+    return [python("http-python", HTTP_PACKAGES), str(SUITES_DIR / "http_api")], {"OTEL_SDK_DISABLED": "true"}
 
 
 def debian(program, package=None):
@@ -306,14 +303,14 @@ def registry() -> tuple[list[str], dict[str, str]]:
     # Flink's jar contains Confluent's client.
     jars = kafka.installed("registry-jars", [("org.apache.flink", "flink-sql-avro-confluent-registry", "2.1.0"), ("org.slf4j", "slf4j-api", "1.7.36"),
                                              ("com.google.protobuf", "protobuf-java", "4.36.2")])
-    modules = node_modules("registry-node", "@confluentinc/schemaregistry@1.10.1", "@kafkajs/confluent-schema-registry@3.9.0")
+    modules = node_modules("registry-node", "@confluentinc/schemaregistry@1.10.1", "@kafkajs/confluent-schema-registry@4.1.0")
     return [interpreter, str(SUITES_DIR / "registry")], {"GO_SUITE": go_suite, "AVRO_JARS": jars, "NODE_PATH": modules}
 
 
 def ephemeral() -> tuple[list[str], dict[str, str]]:
     needs("mvn")
     _, of_node = kafkajs()
-    interpreter = python("pytest", [PYTHON_PACKAGES[0], "pytest==8.4.2"])
+    interpreter = python("pytest", [PYTHON_PACKAGES[0], "pytest==9.2.0"])
     binary = os.path.abspath(os.environ.get("MILENA_BIN", HERE.parents[1] / "target/release/milena"))
     return [interpreter, str(SUITES_DIR / "ephemeral.py")], {"MILENA_BIN": binary, **of_node, **go_environment()}
 

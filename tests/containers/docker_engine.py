@@ -66,7 +66,7 @@ class Container:
         self.options = [*(f"--env={key}={value}" for key, value in variables.items()), *(f"--volume={entry}" for entry in volumes)]
         self.options += options
 
-    def start(self, *command: str) -> "Container":
+    def start(self, *command: str) -> Container:
         docker("run", "--detach", f"--name={self.name}", f"--hostname={self.name}", f"--network={NETWORK}", *self.options, IMAGE, *command)
         self.address = self.inspect()["NetworkSettings"]["Networks"][NETWORK]["IPAddress"]
         self.engine.containers.append(self)
@@ -86,7 +86,7 @@ class Container:
         """Run kcat where `localhost` is the container, as it is for a client of a published port."""
         return run("nsenter", "--net", f"--target={self.inspect()['State']['Pid']}", "kcat", *arguments, stdin=stdin, status=status).text
 
-    def healthy(self) -> "Container":
+    def healthy(self) -> Container:
         """Wait until Docker's health check passes."""
         def is_healthy() -> bool:
             state = self.inspect()["State"]
@@ -95,7 +95,7 @@ class Container:
         wait_until(lambda: self.inspect()["State"], is_healthy, seconds=90, every=0.5)
         return self
 
-    def ready(self) -> "Container":
+    def ready(self) -> Container:
         """Wait until the broker is ready and healthy."""
         wait_until(lambda: self.output()[-2000:], lambda: "is ready" in self.healthy().output())
         return self

@@ -17,7 +17,7 @@ SOURCES = Path(__file__).parent / "modules"
 HOME = programs.HOME / "testcontainers"
 JAVA = [("org.testcontainers", "testcontainers-kafka", "2.0.5"), ("org.slf4j", "slf4j-nop", "1.7.36")]
 # The module imports `packaging` without declaring it.
-PYTHON = ["testcontainers[kafka]==4.15.0", "packaging"]
+PYTHON = ["testcontainers[kafka]==4.16.0", "packaging"]
 NODE = ["@testcontainers/kafka@12.2.0"]
 GO = ["github.com/testcontainers/testcontainers-go/modules/kafka@v0.40.0"]
 RUST = ["testcontainers-modules@=0.16.0", "--features=kafka,blocking"]
@@ -25,8 +25,7 @@ RUST = ["testcontainers-modules@=0.16.0", "--features=kafka,blocking"]
 
 def install() -> None:
     def call(*command: object) -> None:
-        path = f"{HOME}/node/bin:{os.environ['PATH']}"
-        run(*command, cwd=HOME, seconds=programs.SECONDS, env={**os.environ, "PATH": path, "CGO_ENABLED": "0"})
+        run(*command, cwd=HOME, seconds=programs.SECONDS, env={**os.environ, "CGO_ENABLED": "0"})
 
     kafka.installed("testcontainers", JAVA)
     wanted = repr([PYTHON, NODE, GO, RUST, [source.read_text() for source in sorted(SOURCES.iterdir())]])
@@ -36,7 +35,6 @@ def install() -> None:
     shutil.copytree(SOURCES, HOME, dirs_exist_ok=True)
     call(sys.executable, "-m", "venv", "python")
     call("python/bin/pip", "install", *PYTHON)
-    programs.conda(HOME / "node", "node", "nodejs=24")
     call("npm", "install", "--no-audit", "--no-fund", "--ignore-scripts", "--prefix=.", *NODE)
     (HOME / "go.mod").write_text("module start\n")
     call("go", "get", *GO)
@@ -54,7 +52,7 @@ def variants() -> dict[str, list[object]]:
     """Return the command of each variant. Its last argument will be the image."""
     java: list[object] = ["java", "-XX:-UseContainerSupport", "-cp", kafka.installed("testcontainers", JAVA), HOME / "Start.java"]
     python: list[object] = [HOME / "python/bin/python", HOME / "start.py"]
-    node: list[object] = [HOME / "node/bin/node", HOME / "start.mjs"]
+    node: list[object] = ["node", HOME / "start.mjs"]
     return {
         **{f"Java's {name}": [*java, name] for name in ("apache", "confluent", "zookeeper", "legacy-kraft")},
         **{f"Python's {name}": [*python, name] for name in ("zookeeper", "kraft")},

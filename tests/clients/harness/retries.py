@@ -1,11 +1,9 @@
 """Repeats a read of confluent-kafka after the retriable errors that librdkafka returns to its caller."""
 import time
 from collections.abc import Callable
-from typing import TypeVar
 
 from .waiting import RerunnableTimeout
 
-T = TypeVar("T")
 # librdkafka sets its `retriable` flag only in the transactional API. It keeps a request at the broker that it chose, even if
 # that broker has just been killed.
 RETRIABLE = {"_TRANSPORT", "_TIMED_OUT", "_TIMED_OUT_QUEUE", "_WAIT_COORD", "NOT_COORDINATOR", "COORDINATOR_NOT_AVAILABLE",
@@ -17,7 +15,7 @@ def is_retriable(error: Exception) -> bool:
     return any(hasattr(detail, "retriable") and (detail.retriable() or detail.name() in RETRIABLE) for detail in error.args)
 
 
-def retry_read(read: Callable[[], T], *, seconds: float = 60) -> T:
+def retry_read[T](read: Callable[[], T], *, seconds: float = 60) -> T:
     """Return the first result of a read of metadata or offsets. Never pass a write: it may take effect despite these errors."""
     deadline = time.monotonic() + seconds
     while True:

@@ -22,7 +22,7 @@ from .processes import Process
 
 MINIO_VERSION = "2025.01.20.14.49.07"
 SEAWEEDFS_VERSION = "4.18"
-AZURITE_VERSION = "3.37.0"
+AZURITE_VERSION = "3.38.0"
 BUCKET = "tier"
 ACCESS_KEY = "milena"
 SECRET_KEY = "milena-secret"

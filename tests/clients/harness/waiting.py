@@ -1,9 +1,6 @@
 """Polls a condition until a deadline. A suite with its own deadline or interval binds them with `functools.partial`."""
 import time
 from collections.abc import Callable
-from typing import TypeVar
-
-T = TypeVar("T")
 
 
 class WaitTimeout(RuntimeError):
@@ -14,8 +11,8 @@ class RerunnableTimeout(WaitTimeout):
     """A timeout that a lost record cannot cause, such as that of a server's start. It is the only failure that permits a rerun."""
 
 
-def wait_until(what: str | Callable[[], object], condition: Callable[[], T | None], *, seconds: float = 120, every: float = 0.2,
-               raises: type[WaitTimeout] = WaitTimeout) -> T:
+def wait_until[T](what: str | Callable[[], object], condition: Callable[[], T | None], *, seconds: float = 120, every: float = 0.2,
+                  raises: type[WaitTimeout] = WaitTimeout) -> T:
     """Return the first true result of `condition`. `what` describes it; a function can report the state at the deadline."""
     deadline = time.monotonic() + seconds
     while not (result := condition()):

@@ -71,7 +71,7 @@ def progress() -> list[int]:
 
 def await_progress() -> None:
     before = progress()
-    wait_until(lambda: f"progress from {before} to {progress()}", lambda: all(map(int.__gt__, progress(), before)), every=1)
+    wait_until(lambda: f"progress from {before} to {progress()}", lambda: all(map(int.__gt__, progress(), before, strict=True)), every=1)
 
 
 def version(binary: str) -> str:

@@ -34,7 +34,7 @@ class Field:
     is_nullable: bool
     tag: int | None
     default: Any
-    fields: tuple["Field", ...] = ()
+    fields: tuple[Field, ...] = ()
 
 
 def fields_of(declared: list[Message], version: int, common: dict[str, list[Message]]) -> tuple[Field, ...]:

@@ -1,6 +1,6 @@
 module milena.test/registry
 
-go 1.26.0
+go 1.27.0
 
 require (
 	github.com/linkedin/goavro/v2 v2.15.0
@@ -8,4 +8,4 @@ require (
 	google.golang.org/protobuf v1.36.12
 )
 
-require github.com/golang/snappy v0.0.1 // indirect
+require github.com/golang/snappy v1.0.0 // indirect
