@@ -7,7 +7,7 @@ use std::ops::RangeInclusive;
 
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages as other;
-use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Message, Request};
+use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request};
 use milena::protocol::messages as ours;
 use milena::protocol::{
     decode_body, decode_response, encode_request, encode_response, parse_request,
@@ -18,24 +18,6 @@ use milena_random::SplitMix64;
 const ROUNDS: usize = 250;
 /// The number of decodable bodies that are kept for further mutation.
 const KEPT_MAX: usize = 32;
-
-/// Supported versions that are newer than kafka-protocol 0.18, which was generated from Kafka 4.1.
-const NOT_IN_THE_OTHER: &[(&str, i16)] = &[
-    ("ListOffsetsRequest", 11),
-    ("OffsetCommitRequest", 10),
-    ("OffsetFetchRequest", 10),
-    ("ApiVersionsRequest", 5),
-    ("DescribeLogDirsRequest", 5),
-    ("DeleteGroupsRequest", 3),
-    ("ShareFetchRequest", 2),
-    ("ShareAcknowledgeRequest", 2),
-    ("AddRaftVoterRequest", 1),
-    ("TxnOffsetCommitRequest", 6),
-    ("WriteTxnMarkersRequest", 2),
-    ("DescribeShareGroupOffsetsRequest", 1),
-    ("WriteShareGroupStateRequest", 1),
-    ("ReadShareGroupStateSummaryRequest", 1),
-];
 
 /// Returns a copy of the input with a few random mutations.
 fn mutate(random: &mut SplitMix64, body: &[u8]) -> Bytes {
@@ -105,20 +87,6 @@ fn compare<T: Decodable + Encodable + Debug>(
     compared
 }
 
-/// Returns the supported versions that both codecs know.
-fn versions<O: ours::Request, T: Message>(served: RangeInclusive<i16>) -> RangeInclusive<i16> {
-    let (min, max) = served.into_inner();
-    let known = max.min(T::VERSIONS.max);
-    let is_newer = NOT_IN_THE_OTHER.contains(&(O::NAME, max));
-    assert_eq!(
-        is_newer,
-        known < max,
-        "{}: kafka-protocol supports up to {known}",
-        O::NAME
-    );
-    min..=known
-}
-
 fn compare_request<O, T>(version: i16) -> usize
 where
     O: ours::Request + Default,
@@ -159,33 +127,24 @@ where
     O: ours::RequestResponsePair<Response: Default + Debug> + Default,
     T: Request<Response: Debug> + Debug,
 {
-    let compared = versions::<O, T>(served).map(|version| {
+    let compared = served.map(|version| {
         compare_request::<O, T>(version) + compare_response::<O::Response, T::Response>(version)
     });
     let compared: usize = compared.sum();
     assert!(compared >= 10, "only {compared} bodies were compared");
 }
 
-macro_rules! compare_codecs {
-    // kafka-protocol lacks these requests.
-    (UnregisterControllerRequest $versions:expr) => {};
-    (StreamsGroupHeartbeatRequest $versions:expr) => {};
-    (StreamsGroupDescribeRequest $versions:expr) => {};
-    (StreamsGroupTopologyDescriptionUpdateRequest $versions:expr) => {};
-    ($request:ident $versions:expr) => {
-        #[allow(non_snake_case)]
-        mod $request {
-            #[test]
-            fn and_its_response_are_the_same_in_both_codecs() {
-                super::compare_all::<super::ours::$request, super::other::$request>($versions);
-            }
-        }
-    };
-}
-
 macro_rules! differential {
     ($($request:ident $min:literal..=$max:literal $handler:path;)*) => {
-        $(compare_codecs!($request $min..=$max);)*
+        $(
+            #[allow(non_snake_case)]
+            mod $request {
+                #[test]
+                fn and_its_response_are_the_same_in_both_codecs() {
+                    super::compare_all::<super::ours::$request, super::other::$request>($min..=$max);
+                }
+            }
+        )*
     };
 }
 milena::served_requests!(differential);
