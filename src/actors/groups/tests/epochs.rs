@@ -26,7 +26,7 @@ fn led_by(broker: i32) -> MetadataRecord {
 async fn commit_elsewhere(groups: &GroupFixture, offset: i64) {
     let record = Record::Offset {
         group: Arc::from("g"),
-        topic: Arc::from("t"),
+        topic: Arc::from(ORDERS),
         partition: 0,
         value: Some(OffsetValue {
             offset: Offset(offset),

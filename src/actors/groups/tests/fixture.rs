@@ -28,6 +28,9 @@ use milena_wire::record::Codec;
 
 /// The topic id byte of `__consumer_offsets`, which has one partition here.
 pub(super) const OFFSETS: u8 = 1;
+/// The topic of the committed offsets. It must exist, or a load would remove them.
+pub(super) const ORDERS: &str = "orders";
+pub(super) const ORDERS_ID: u8 = 9;
 pub(super) const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) const EXPIRY_INTERVAL: Duration = Duration::from_secs(600);
 
@@ -141,8 +144,9 @@ impl GroupFixture {
             host: host.start(),
             image: Arc::default(),
         };
+        let orders = topic(ORDERS, ORDERS_ID, &[]);
         groups
-            .notify_host(&[records, &[registration(RUN)]].concat())
+            .notify_host(&[records, &orders, &[registration(RUN)]].concat())
             .await;
         groups.partitions.settle().await;
         groups
@@ -263,7 +267,7 @@ pub(super) fn commit_with(offset: i64, metadata: &str) -> Request {
         transaction: None,
         transactional_id: None,
         offsets: vec![CommitOffset {
-            topic: Arc::from("t"),
+            topic: Arc::from(ORDERS),
             topic_id: TopicId::ZERO,
             partition: 0,
             offset: Offset(offset),

@@ -214,10 +214,12 @@ async fn periodic_check_removes_expired_offsets() {
 async fn deleting_a_topic_deletes_its_offsets() {
     tokio::time::pause();
     let mut groups = GroupFixture::start(memory(), &[]).await;
-    groups.change(&topic("t", 5, &[])).await;
     assert_eq!(groups.commit("g", 1).await, stored());
-    let id = topic_id(5);
-    groups.change(&[MetadataRecord::RemoveTopic { id }]).await;
+    let id = topic_id(ORDERS_ID);
+    groups
+        .send_change(&[MetadataRecord::RemoveTopic { id }])
+        .wait()
+        .await;
     tokio::time::sleep(Duration::from_millis(5)).await;
     assert_eq!(groups.committed("g").await, -1);
 }

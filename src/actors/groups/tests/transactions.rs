@@ -58,7 +58,7 @@ async fn stable(groups: &GroupFixture, group: &str) -> Option<i64> {
         member: None,
         require_stable: true,
         wanted: Some(vec![milena_coordination::messages::RequestedOffsets {
-            topic: "t".into(),
+            topic: ORDERS.into(),
             topic_id: Default::default(),
             partitions: vec![0],
         }]),
