@@ -17,6 +17,8 @@ from pathlib import Path
 from typing import Any
 
 LICENSE_FILE = re.compile(r"(licen[cs]e|copying|copyright|notice)(?!.*\.rs$)", re.IGNORECASE)
+# Crates without a license file, and the crate from the same repository that contains it.
+LICENSED_IN = {"mimalloc": "libmimalloc-sys"}
 
 
 def output(command: str) -> str:
@@ -32,23 +34,31 @@ def dependencies(target: str) -> list[dict[str, Any]]:
     return [crate for crate in crates if crate["source"] and (crate["name"], f"v{crate['version']}") in used]
 
 
-def license_texts(crate: dict[str, Any]) -> Iterator[tuple[str, str]]:
+def license_files(crate: dict[str, Any]) -> dict[Path, str]:
+    root = Path(crate["manifest_path"]).parent
+    paths = sorted(path for path in root.rglob("*") if LICENSE_FILE.match(path.name) and path.is_file())
+    return {path.relative_to(root): path.read_text(encoding="utf-8") for path in paths}
+
+
+def license_texts(crate: dict[str, Any], files: dict[Path, str]) -> Iterator[tuple[str, str]]:
     """Yield a heading and a text for each license file of a crate."""
     name = f"{crate['name']} {crate['version']} ({crate['license']})"
-    root = Path(crate["manifest_path"]).parent
-    files = sorted(path for path in root.rglob("*") if LICENSE_FILE.match(path.name) and path.is_file())
-    for path in files:
-        yield f"{name}: {path.relative_to(root)}", path.read_text(encoding="utf-8")
+    for path, text in files.items():
+        yield f"{name}: {path}", text
     if not files:
         if "Apache-2.0" not in re.split(" OR |/", crate["license"] or ""):
-            sys.exit(f"{name} has no license file and does not offer Apache-2.0; add its text to {__file__}")
+            sys.exit(f"{name} has no license file and does not offer Apache-2.0; add it to LICENSED_IN in {__file__}")
         yield name, "These crates contain no license file. Milena uses them under the Apache License, Version 2.0."
 
 
 def main(target: str, directory: Path) -> None:
     headings = defaultdict(list)
-    for crate in dependencies(target):
-        for heading, text in license_texts(crate):
+    crates = dependencies(target)
+    for crate in crates:
+        files = license_files(crate)
+        if not files and crate["name"] in LICENSED_IN:
+            [files] = (license_files(other) for other in crates if other["name"] == LICENSED_IN[crate["name"]])
+        for heading, text in license_texts(crate, files):
             headings[text.strip("\n")].append(heading)
     if (zig := importlib.util.find_spec("ziglang")) and zig.origin:
         headings[Path(zig.origin).with_name("LICENSE").read_text(encoding="utf-8")].append("Zig's compiler runtime (MIT)")
