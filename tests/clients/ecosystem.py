@@ -26,7 +26,9 @@ SPARK = [("org.apache.spark", f"spark-{part}_2.13", "4.3.0")
          for part in ("sql", "sql-kafka-0-10", "streaming", "streaming-kafka-0-10")]
 ICEBERG = "1.12.0"
 ICEBERG_S3 = ("org.apache.iceberg", "iceberg-aws-bundle", ICEBERG)
-ICEBERG_SPARK = [("org.apache.spark", "spark-sql_2.13", "4.1.1"), ("org.apache.iceberg", "iceberg-spark-runtime-4.1_2.13", ICEBERG), ICEBERG_S3]
+# Iceberg has no runtime for a newer Spark, and the Hadoop of this one does not run on Java 25.
+ICEBERG_SPARK = [("org.apache.spark", "spark-sql_2.13", "4.1.4"), ("org.apache.iceberg", "iceberg-spark-runtime-4.1_2.13", ICEBERG), ICEBERG_S3,
+                 *[("org.apache.hadoop", f"hadoop-client-{part}", "3.5.0") for part in ("api", "runtime")]]
 ICEBERG_CATALOG = [*[("org.apache.iceberg", f"iceberg-{part}", ICEBERG) for part in ("api", "core", "aws")], ICEBERG_S3,
                    ("org.apache.iceberg", "iceberg-core", f"{ICEBERG}:tests"), ("org.eclipse.jetty.ee10", "jetty-ee10-servlet", "12.0.25"),
                    ("org.xerial", "sqlite-jdbc", "3.50.3.0")]

@@ -24,7 +24,8 @@ commonName = supplied
 def create_authority() -> None:
     pathlib.Path("ca.conf").write_text(AUTHORITY)
     pathlib.Path("index.txt").touch()
-    harness.run("openssl", "req", "-x509", *NEW_KEY, "-keyout", "ca.key", "-out", "ca.pem", "-subj", "/CN=authority", "-days", 365)
+    harness.run("openssl", "req", "-x509", *NEW_KEY, "-keyout", "ca.key", "-out", "ca.pem", "-subj", "/CN=authority", "-days", 365,
+                "-addext", "keyUsage=keyCertSign")
 
 
 def issue(node: harness.Node, seconds: int) -> int:

@@ -107,7 +107,7 @@ def shown_certificate():
 
 
 for authority in ("ours", "foreign"):
-    request(authority, authority, "-x509", "-days", "2")
+    request(authority, authority, "-x509", "-days", "2", "-addext", "keyUsage=keyCertSign")
 ALICE = keystore("alice", "alice")
 REFUSED = {"an expired certificate": keystore("expired", "alice", days=-1), "a certificate from an untrusted CA": keystore("stranger", "alice", "foreign"),
            "a certificate without permissions": keystore("bob", "bob")}

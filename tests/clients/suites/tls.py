@@ -43,7 +43,8 @@ def signed(name, kind="PKCS12", authority="ca"):
 
 def new_authority(name):
     common = ["-keystore", HERE / f"{name}.p12", "-alias", name]
-    keytool("-genkeypair", *common, "-storetype", "PKCS12", "-keyalg", "EC", "-dname", f"CN={name}", "-validity", "30", "-ext", "bc:c")
+    keytool("-genkeypair", *common, "-storetype", "PKCS12", "-keyalg", "EC", "-dname", f"CN={name}", "-validity", "30", "-ext", "bc:c",
+            "-ext", "ku=keyCertSign")
     (HERE / f"{name}.crt").write_text(keytool("-exportcert", "-rfc", *common).split("\n\n")[0])
     keytool("-importcert", "-noprompt", "-keystore", HERE / f"{name}-trust.jks", "-storetype", "JKS", "-alias", name, "-file", HERE / f"{name}.crt")
 
