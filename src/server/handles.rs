@@ -72,6 +72,7 @@ pub(crate) struct Handles {
     pub clock: Clock,
     pub random: Random,
     pub disk: Arc<dyn Disk>,
+    #[cfg_attr(not(feature = "tables"), expect(dead_code))]
     pub threads: ThreadSource,
     /// The network to external services, without the TLS of the nodes.
     pub outside: Arc<dyn Network>,

@@ -124,11 +124,16 @@ class Scenario:
             ]
         )
 
+    def has_snapshot(self, table: str) -> bool:
+        return self.spark.sql(f"SELECT operation FROM {table}.snapshots").num_rows > 0
+
     def maintain_with_spark(self) -> None:
         """Leaves no snapshot of a worker, so that only the table's property has the offsets."""
+        tables = {"directory": "directory.avro", "rest": "rest.kafka.avro"}
+        harness.wait_until("both tables have rows", lambda: all(map(self.has_snapshot, tables.values())))
         for worker, _ in self.workers:
             worker.pause()
-        for catalog, table in (("directory", "directory.avro"), ("rest", "rest.kafka.avro")):
+        for catalog, table in tables.items():
             self.spark.sql(f"CALL {catalog}.system.rewrite_data_files(table => '{table}', options => map('rewrite-all', 'true'))")
             self.spark.sql(
                 f"CALL {catalog}.system.expire_snapshots(table => '{table}', older_than => TIMESTAMP '2999-01-01', retain_last => 1)"
