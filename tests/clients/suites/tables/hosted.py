@@ -83,11 +83,9 @@ def run_cluster() -> None:
         site.wait_for(
             "milena cluster health", "the table of orders may be overtaken by retention: it lacks more than half of retention.bytes"
         )
-        has(
-            page(writer(site), "metrics", "/metrics"),
-            'milena_table_lag_records{topic="orders"} 200',
-            'milena_table_failing{topic="orders"} 1',
-        )
+        # The warning can precede the first attempt to write.
+        wait_until("the write fails", lambda: 'milena_table_failing{topic="orders"} 1' in page(writer(site), "metrics", "/metrics"))
+        has(page(writer(site), "metrics", "/metrics"), 'milena_table_lag_records{topic="orders"} 200')
         configure(site, "retention.ms=2000")
         site.wait_for("milena cluster health", "older than half of retention.ms")
         site.verify()
