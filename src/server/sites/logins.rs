@@ -105,6 +105,7 @@ impl Logins {
         self.authenticate_by(&Mechanism::ALL, user, password)
     }
 
+    #[cfg(any(test, feature = "registry"))]
     pub(super) fn authenticate_token(&self, token: &str) -> Option<Login> {
         self.authenticate_by(&[Mechanism::OauthBearer], "", token)
     }
