@@ -51,6 +51,8 @@ pub(crate) struct FrameReader {
     credits: Credits,
     /// The size of the next buffer, estimated from recent reads.
     usual_bytes: usize,
+    /// Whether the last read filled the buffer, so that the next may return only the rest of a burst.
+    was_full: bool,
     /// The charge for the large frame that is being received.
     charge: Option<Charge>,
     /// The size of the buffer's allocation, if it is not for one charged frame alone.
@@ -68,6 +70,7 @@ impl FrameReader {
             frame_bytes_max,
             credits,
             usual_bytes: BUFFER_BYTES_MIN,
+            was_full: false,
             charge: None,
             read_ahead_bytes: 0,
             read_ahead: Charge::default(),
@@ -270,12 +273,13 @@ impl FrameReader {
 
     /// Adapts the buffer size to the last read, so that the next burst needs only one system call.
     fn adapt_buffer_size(&mut self, read: usize, room: usize) {
+        let continues_burst = std::mem::replace(&mut self.was_full, read == room);
         if self.charge.is_some() {
             // The next frame is probably large too.
             self.usual_bytes = FREE_BYTES;
         } else if read == room {
             self.usual_bytes = (self.usual_bytes * 2).min(BUFFER_BYTES_MAX);
-        } else {
+        } else if !continues_burst {
             let fitting = (read + 1).next_power_of_two();
             self.usual_bytes = fitting
                 .max(self.usual_bytes / 2)
@@ -302,6 +306,24 @@ mod tests {
         poll_fn(|cx| reader.poll_fill(cx, transport))
             .await
             .expect("a pipe does not fail")
+    }
+
+    #[tokio::test]
+    async fn steady_frames_of_any_small_size_need_one_read_each() {
+        for size in [100, 600, 1167, 2044, 5000, 20_000] {
+            let (mut client, server) = tokio::io::duplex(100_000);
+            let mut transport = Transport::Pipe(server);
+            let mut reader = FrameReader::new(100_000, Credits::unlimited());
+            let mut reads = [0; 20];
+            for reads in &mut reads {
+                client.write_all(&framed(size)).await.expect("it fits");
+                while matches!(reader.cut(), Cut::Incomplete) {
+                    fill(&mut reader, &mut transport).await;
+                    *reads += 1;
+                }
+            }
+            assert_eq!(reads[10..], [1; 10], "{size} bytes");
+        }
     }
 
     #[tokio::test]
