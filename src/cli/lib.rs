@@ -359,10 +359,9 @@ pub fn main() -> ExitCode {
     let (arguments, matches) = match parsed {
         Ok(parsed) => parsed,
         Err(error) => {
-            // clap also reports --help and --version as errors, which exit with status 0. A failure
-            // to print cannot be reported.
-            let _ = error.print();
-            return ExitCode::from(u8::from(error.use_stderr()));
+            // clap also reports --help and --version as errors, which exit with status 0.
+            printing::check_output(error.print());
+            return printing::final_status(ExitCode::from(u8::from(error.use_stderr())));
         }
     };
     if let Err(error) = option_scopes::check(&root, &matches) {

@@ -31,13 +31,17 @@ pub(crate) fn print_part(text: &str) {
     }
 }
 
-/// Reports only the first failure. A closed pipe (`| head`) is not one.
 fn write_output(text: &str) {
     let mut output = std::io::stdout().lock();
     // Flush, because a prompt does not end with a newline.
     let written = output
         .write_all(text.as_bytes())
         .and_then(|()| output.flush());
+    check_output(written);
+}
+
+/// Reports the first failure to write the output. A closed pipe (`| head`) is not one.
+pub(crate) fn check_output(written: std::io::Result<()>) {
     if let Err(error) = written
         && error.kind() != ErrorKind::BrokenPipe
         && !HAS_LOST_OUTPUT.swap(true, Ordering::Relaxed)

@@ -154,13 +154,15 @@ fn a_row_with_the_group_in_another_case_is_skipped_with_a_note() {
 
 #[test]
 #[cfg(target_os = "linux")]
-fn a_dump_to_a_full_disk_fails() {
+fn a_command_fails_if_its_output_is_lost() {
     let workspace = Workspace::new();
     workspace.write("00000000000000000000.log", "");
     let line = "dump-log --files 00000000000000000000.log";
     workspace.run(line).expect(0, &["Log starting offset: 0"]);
-    let full = std::fs::File::options().write(true).open("/dev/full");
-    let mut command = workspace.command(crate::workspace::MILENA, line);
-    Outcome::of(command.stdout(full.expect("the device")))
-        .expect(1, &["cannot write to standard output"]);
+    for line in [line, "--help"] {
+        let full = std::fs::File::options().write(true).open("/dev/full");
+        let mut command = workspace.command(crate::workspace::MILENA, line);
+        Outcome::of(command.stdout(full.expect("the device")))
+            .expect(1, &["cannot write to standard output"]);
+    }
 }
