@@ -26,7 +26,7 @@ LOADS = {"default": [], "large": ["batch.size=262144", "linger.ms=10"]}
 # As in kafka-run-class.sh.
 TOOL_OPTIONS = ["-Xmx512M", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20", "-XX:MaxInlineLevel=15"]
 STEADY_STATE = re.compile(r"steady state records sent, ([\d.]+) records/sec.* (\d+) ms 50th.* (\d+) ms 99th")
-# Kafka is warm when a round costs it at least this share of the previous round's CPU.
+# Kafka is warm when two rounds in a row cost it at least this share of the CPU of its cheapest earlier round.
 FALLING = 0.95
 WARM_UP_ROUNDS_MAX = 15
 COLUMNS = ["Produced, records/s", "p50, ms", "p99, ms", "CPU per produced record, µs", "Consumed, records/s", "CPU per consumed record, µs"]
@@ -68,11 +68,12 @@ def measure(server: Server, settings: list[str], records: int) -> Sample:
 
 
 def warm_up(measure_kafka: Callable[[], Sample]) -> None:
-    costs = [measure_kafka().produce_us]
-    while len(costs) < 2 or costs[-1] < FALLING * costs[-2]:
+    costs: list[float] = []
+    while len(costs) < 3 or min(costs[-2:]) < FALLING * min(costs[:-2]):
         if len(costs) == WARM_UP_ROUNDS_MAX:
             sys.exit(f"Kafka's CPU per record is still falling: {costs}; raise --records")
-        costs.append(measure_kafka().produce_us)
+        sample = measure_kafka()
+        costs.append(sample.produce_us + sample.consume_us)
 
 
 def short(value: float) -> str:
@@ -118,4 +119,7 @@ def main() -> None:
 
 
 if __name__ == "__main__":
-    main()
+    try:
+        main()
+    except KeyboardInterrupt:
+        sys.exit(130)

@@ -23,10 +23,11 @@ import installs
 from harness import releases
 
 REQUESTS = 1000
-ALLOCATOR = re.compile(r"mi_(malloc|zalloc|realloc)_aligned")
-# Outside valgrind, the clock needs no system call. The number of yields depends on the scheduler.
-IGNORED_CALLS = {"clock_gettime", "gettimeofday", "sched_yield"}
-# The growth that fails the comparison. Two runs of one binary differ by less than half of it.
+# Rust's entry points, which are the same for every allocator.
+ALLOCATOR = re.compile(r".*__rust_(alloc|alloc_zeroed|realloc)")
+# Outside valgrind, the clock needs no system call. The numbers of yields and of waits depend on the scheduler.
+IGNORED_CALLS = {"clock_gettime", "gettimeofday", "sched_yield", "epoll_wait", "epoll_pwait"}
+# The growth that fails the comparison.
 TOLERANCES = {"instructions": 0.03, "system calls": 0.05, "allocations": 0.03}
 
 Counts = collections.Counter[str]
@@ -51,7 +52,7 @@ LOADS = {
 def read_counts(directory: pathlib.Path) -> Counts:
     """Return what one node has done between the two marks, without thread 1. That runs the quorum, whose work depends on the time."""
     profile = "".join(path.read_text(errors="replace") for path in directory.glob("profile.1-*") if path.name != "profile.1-01")
-    calls = re.findall(r"^cfn=(\w+)(?:'\d+)?\ncalls=(\d+)", profile, re.MULTILINE)
+    calls = re.findall(r"^cfn=(.+?)(?:'\d+)?\ncalls=(\d+)", profile, re.MULTILINE)
     traced = re.findall(r"SYSCALL\[\d+,(?!1\])\d+\]\(\d+\) (?:sys_)?(\w+)", (directory / "calls.1").read_text(errors="replace"))
     counts = Counts({
         "instructions": sum(map(int, re.findall(r"^totals: (\d+)", profile, re.MULTILINE))),
