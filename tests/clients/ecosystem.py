@@ -37,7 +37,6 @@ DEBEZIUM = [("org.apache.kafka", "connect-runtime", "4.4.0"), ("io.debezium", "d
 DEBEZIUM_MYSQL = [DEBEZIUM[0], ("io.debezium", "debezium-connector-mysql", DEBEZIUM[1][2]), LOGGER]
 MYSQL = "9.3"
 SPRING_KAFKA = [("org.springframework.kafka", "spring-kafka", "4.2.0"), LOGGER]
-# Faust cannot import a newer aiokafka.
 CHANGELOGS = ["quixstreams==3.28.2", "faust-streaming==0.15.6", "aiokafka==0.15.0"]
 TELEGRAF = "1.37.2"
 TELEGRAF_PLUGINS = "custom,inputs.kafka_consumer,outputs.kafka,inputs.file,outputs.file,parsers.influx,serializers.influx"
