@@ -230,7 +230,12 @@ impl Log {
         };
         let recovered = recovery::recover(&context, input, now)?;
         let report = recovered.report.clone();
+        let has_new_epoch = recovered.has_new_epoch;
         let mut log = Log::of(recovered, disk, directory, config, input, now);
+        if has_new_epoch {
+            // The recovery after a kill relies on the checkpoint.
+            log.write_changed_epochs()?;
+        }
         log.set_copy_boundary(options.boundary.cloned());
         log.verify_recovered_transaction_indexes(options.closed)?;
         Ok((log, report))

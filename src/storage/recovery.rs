@@ -10,6 +10,7 @@ mod context;
 mod damaged_segment;
 mod damaged_tail;
 mod epoch_rebuild;
+mod epoch_scan;
 mod existing_indexes;
 mod index_builder;
 mod inventory;
@@ -36,6 +37,7 @@ use super::leader_epochs::{LEADER_EPOCH_CHECKPOINT, LeaderEpochs};
 use super::producer_state::ProducerStates;
 use super::segment::names::{FileKind, FileName};
 use super::segment_times;
+use epoch_scan::EpochScan;
 
 /// Recovers the log in a directory. A missing directory yields an empty log.
 pub(crate) fn recover(
@@ -57,16 +59,15 @@ pub(crate) fn recover(
         strange: taken.strange,
         ..RecoveryReport::default()
     };
-    let (epochs, epochs_known) = load_epochs(context)?;
-    let checkpointed = epochs.clone();
+    let (checkpointed, epochs_known) = load_epochs(context)?;
     let mut loader = segments::Loader {
         context,
         input,
-        epochs,
+        epochs: EpochScan::new(checkpointed.clone(), checkpoint_end(context, input)),
         report: &mut report,
     };
     let loaded = loader.load(&taken.segments)?;
-    let mut epochs = std::mem::take(&mut loader.epochs);
+    let mut epochs = loader.epochs.finish();
     let mut recovered = assemble(context, input, loaded, &mut report)?;
     if taken.has_times {
         segment_times::recall(&**context.disk, context.directory, &mut recovered.segments)?;
@@ -78,7 +79,9 @@ pub(crate) fn recover(
     epoch_rebuild::complete(context, &recovered, &mut epochs)?;
     epochs.truncate_from_end(recovered.log_end_offset);
     epochs.truncate_from_start(recovered.log_start_offset);
+    let latest_epoch = |epochs: &LeaderEpochs| epochs.latest().map(|entry| entry.epoch);
     recovered.epochs_changed = epochs != checkpointed;
+    recovered.has_new_epoch = epochs_known && latest_epoch(&epochs) > latest_epoch(&checkpointed);
     recovered.epochs = epochs;
     let mut range = producers::Range {
         log_start_offset: recovered.log_start_offset,
@@ -130,6 +133,7 @@ fn empty_log(context: &RecoveryContext<'_>, input: &RecoveryInput) -> Recovered 
         recovery_point: start,
         epochs: LeaderEpochs::default(),
         epochs_changed: false,
+        has_new_epoch: false,
         producers,
         unflushed_files: Vec::new(),
         report: RecoveryReport::default(),
@@ -166,6 +170,16 @@ fn assemble(
     recovered.active = loaded.active;
     recovered.segments = loaded.segments;
     Ok(recovered)
+}
+
+/// Returns the offset below which the epoch checkpoint is complete. It is written before the first
+/// batch of each epoch, and becomes durable with the next flush.
+fn checkpoint_end(context: &RecoveryContext<'_>, input: &RecoveryInput) -> Offset {
+    if input.clean_shutdown || context.options.is_complete {
+        Offset(i64::MAX)
+    } else {
+        input.recovery_point
+    }
 }
 
 /// Durably removes an epoch checkpoint that starts after the end of the log. If another power loss

@@ -209,6 +209,7 @@ impl ClosedLog {
             recovery_point: log_end_offset,
             epochs,
             epochs_changed,
+            has_new_epoch: false,
             producers,
             unflushed_files: Vec::new(),
             report: RecoveryReport::default(),

@@ -15,7 +15,7 @@ use crate::segment::SegmentInfo;
 use crate::segment::names::FileKind;
 use crate::segment::scan::{HeaderScan, Located};
 use crate::segment::search::SegmentSearch;
-use milena_wire::model::{LeaderEpoch, Offset};
+use milena_wire::model::Offset;
 
 use super::context::RecoveryContext;
 use super::existing_indexes::ExistingIndexes;
@@ -26,24 +26,10 @@ pub(super) struct DamagedSegment {
     pub(super) first: Option<Located>,
     /// The offset after the last valid batch.
     pub(super) next_offset: Offset,
-    /// Leader epochs and their start offsets.
-    pub(super) epochs: Vec<(LeaderEpoch, Offset)>,
     /// The damaged ranges between valid batches.
     pub(super) damages: Vec<Damage>,
     /// The position and reason to truncate at, if the rest is unflushed or has no valid batch.
     pub(super) ends: Option<(u64, String)>,
-}
-
-impl DamagedSegment {
-    fn take(&mut self, located: &Located) {
-        let header = &located.header;
-        self.first.get_or_insert(*located);
-        self.next_offset = header.next_offset();
-        let epoch = header.partition_leader_epoch;
-        if self.epochs.last().is_none_or(|(last, _)| *last != epoch) {
-            self.epochs.push((epoch, header.base_offset));
-        }
-    }
 }
 
 fn walk(file: Arc<dyn DiskFile>, base_offset: Offset, length: u64) -> Walk {
@@ -57,20 +43,19 @@ fn walk(file: Arc<dyn DiskFile>, base_offset: Offset, length: u64) -> Walk {
     Walk::new(file, extent)
 }
 
-/// Walks a segment whose batches below `flushed` were durable, skipping damage and indexing the
-/// valid batches. Returns `None` if no valid batch follows any damaged range.
+/// Walks a segment whose batches below `flushed` were durable, skipping damage and passing the
+/// valid batches to `take`. Returns `None` if no valid batch follows any damaged range.
 pub(super) fn walk_over_damage(
     file: Arc<dyn DiskFile>,
     base_offset: Offset,
     length: u64,
     flushed: Offset,
-    indexes: &mut IndexBuilder,
+    take: &mut dyn FnMut(&Located),
 ) -> Result<Option<DamagedSegment>, StorageError> {
     let mut walk = walk(file, base_offset, length);
     let mut found = DamagedSegment {
         first: None,
         next_offset: base_offset,
-        epochs: Vec::new(),
         damages: Vec::new(),
         ends: None,
     };
@@ -80,8 +65,9 @@ pub(super) fn walk_over_damage(
             Step::Batch(located) => {
                 let gap = pending.take().map(|gap| Damage::of(base_offset, &gap));
                 found.damages.extend(gap);
-                found.take(&located);
-                indexes.add(&located);
+                found.first.get_or_insert(located);
+                found.next_offset = located.header.next_offset();
+                take(&located);
             }
             Step::Gap(gap) => {
                 let flushed = gap.first_offset < flushed;

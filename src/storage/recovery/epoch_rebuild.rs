@@ -15,6 +15,7 @@ use crate::segment::scan::HeaderScan;
 use milena_wire::model::{LeaderEpoch, Offset};
 
 use super::context::RecoveryContext;
+use super::epoch_scan::EpochScan;
 use super::recovered::Recovered;
 
 /// Adds the leader epochs missing from `epochs`. All are missing without a checkpoint. The oldest
@@ -67,16 +68,16 @@ fn read(
         search.between(0, last)?;
         search.to_read.push(last);
     }
-    let mut epochs = LeaderEpochs::default();
+    let mut epochs = EpochScan::default();
     for (at, first) in &search.firsts {
         if let Some((epoch, offset)) = first {
-            epochs.note_batch(*epoch, *offset);
+            epochs.add(*epoch, *offset);
         }
         if search.to_read.binary_search(at).is_ok() {
             read_segment(context, &segments[*at], &mut epochs)?;
         }
     }
-    Ok(epochs)
+    Ok(epochs.finish())
 }
 
 struct Search<'a> {
@@ -140,7 +141,7 @@ fn first_batch(
 fn read_segment(
     context: &RecoveryContext<'_>,
     segment: &SegmentInfo,
-    epochs: &mut LeaderEpochs,
+    epochs: &mut EpochScan,
 ) -> Result<(), StorageError> {
     let path = context.path(segment.base_offset, FileKind::Log);
     let mut scan = HeaderScan::new(context.disk.open(&path, OpenMode::Read)?, 0, segment.size);
@@ -148,7 +149,7 @@ fn read_segment(
         match scan.next() {
             Ok(Some(located)) => {
                 let header = located.header;
-                epochs.note_batch(header.partition_leader_epoch, header.base_offset);
+                epochs.add(header.partition_leader_epoch, header.base_offset);
             }
             Ok(None) => return Ok(()),
             // Stop here. The first read that reaches the damage reports it.

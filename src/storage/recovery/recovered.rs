@@ -87,6 +87,8 @@ pub(crate) struct Recovered {
     pub(crate) epochs: LeaderEpochs,
     /// Whether `epochs` differs from the checkpoint file.
     pub(crate) epochs_changed: bool,
+    /// Whether the batches have a later epoch than the checkpoint file, as after a power loss.
+    pub(crate) has_new_epoch: bool,
     pub(crate) producers: ProducerStates,
     /// The names of the small files that recovery wrote but did not flush.
     pub(crate) unflushed_files: Vec<Box<str>>,

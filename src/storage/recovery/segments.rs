@@ -6,7 +6,6 @@ use std::sync::Arc;
 use crate::StorageError;
 use crate::disk::{DiskFile, OpenMode};
 use crate::index_file::IndexEntry;
-use crate::leader_epochs::LeaderEpochs;
 use crate::offset_index::{self, OffsetEntry};
 use crate::segment::SegmentInfo;
 use crate::segment::names::FileKind;
@@ -18,6 +17,7 @@ use milena_wire::model::Offset;
 use super::context::{DamagedTail, RecoveryContext};
 use super::damaged_segment::{index_valid_batches, walk_over_damage};
 use super::damaged_tail::{Plausibility, classify, permit_cut};
+use super::epoch_scan::EpochScan;
 use super::existing_indexes::ExistingIndexes;
 use super::index_builder::{IndexBuilder, later, no_timestamp};
 use super::inventory::{Inventory, SegmentFiles, replace_with_empty, set_aside};
@@ -35,7 +35,7 @@ pub(crate) const TRUNCATION_MARK_BYTES: u64 = 1;
 pub(super) struct Loader<'a> {
     pub(super) context: &'a RecoveryContext<'a>,
     pub(super) input: &'a RecoveryInput,
-    pub(super) epochs: LeaderEpochs,
+    pub(super) epochs: EpochScan,
     pub(super) report: &'a mut RecoveryReport,
 }
 
@@ -275,7 +275,7 @@ impl Loader<'_> {
         let begin = scan.position();
         let boundary = self.context.options.boundary;
         let mut plausibility = self.has_other_copy().then(|| Plausibility {
-            epochs: self.epochs.clone(),
+            epochs: self.epochs.clone().finish(),
             file: log.clone(),
             is_complete: self.context.options.is_complete,
             known_end: next.unwrap_or(self.input.recovery_point),
@@ -350,7 +350,7 @@ impl Loader<'_> {
                 reported = located.end();
             }
             let epoch = located.header.partition_leader_epoch;
-            self.epochs.note_batch(epoch, located.header.base_offset);
+            self.epochs.add(epoch, located.header.base_offset);
         };
         progress.scanned(length - reported);
         Ok(end)
@@ -405,15 +405,16 @@ impl Loader<'_> {
             IndexBuilder::new(self.context.config, base_offset, ExistingIndexes::default());
         let file = Arc::clone(log);
         let length = found.length;
-        let walked = walk_over_damage(file, base_offset, length, flushed, &mut indexes)?;
+        let walked = walk_over_damage(file, base_offset, length, flushed, &mut |located| {
+            indexes.add(located);
+            let epoch = located.header.partition_leader_epoch;
+            self.epochs.add(epoch, located.header.base_offset);
+        })?;
         let Some(walked) = walked else {
             return Ok(None);
         };
         self.report.segments_scanned += 1;
         self.report.bytes_scanned += found.length;
-        for (epoch, offset) in &walked.epochs {
-            self.epochs.note_batch(*epoch, *offset);
-        }
         let mut info = SegmentInfo {
             max_timestamp: Some(indexes.max),
             ..listed(base_offset, found)

@@ -373,3 +373,49 @@ fn a_wrong_leader_epoch_is_found_in_the_batch_that_contains_the_log_start() {
     assert_eq!(inspect(&fixture)[0], Verdict::Changed);
     assert_eq!(fixture.log.reader().damages_count(), 1);
 }
+
+/// Returns an unflushed log with two batches in each of two epochs, one of which has a damaged epoch.
+fn with_raised_epoch(batch_index: usize) -> Fixture {
+    let mut fixture = Fixture::new(small());
+    for epoch in [1, 1, 4, 4] {
+        let log = &mut fixture.log;
+        log.append_as_leader(&batch(&["x"]), LeaderEpoch(epoch), NOW)
+            .unwrap();
+    }
+    let position = spans(&fixture, Offset::ZERO)[batch_index].position;
+    let epoch = usize::try_from(position).unwrap() + 14;
+    let flipped = fixture.disk.flip_bit(&log_of(Offset::ZERO), epoch, 5);
+    flipped.unwrap();
+    fixture
+}
+
+fn assert_true_epochs(fixture: &Fixture, damaged: usize) {
+    let reader = fixture.log.reader();
+    let epochs = Vec::from_iter((0..4).map(|offset| reader.epoch_for(Offset(offset))));
+    let expected = [1, 1, 4, 4].map(|epoch| Some(LeaderEpoch(epoch)));
+    assert_eq!(epochs, expected, "batch {damaged} is damaged");
+    assert_eq!(inspect(fixture)[0], Verdict::Changed);
+    assert_eq!(reader.damages_count(), 1);
+}
+
+#[test]
+fn a_damaged_leader_epoch_does_not_replace_those_of_the_checkpoint() {
+    for damaged in 0..4 {
+        let mut fixture = with_raised_epoch(damaged);
+        // After a power loss, an unflushed last batch can have an epoch that the checkpoint lacks.
+        if damaged == 3 {
+            fixture.flush();
+        }
+        fixture.kill_and_reopen();
+        assert_true_epochs(&fixture, damaged);
+    }
+}
+
+#[test]
+fn a_damaged_leader_epoch_does_not_hide_later_ones_from_a_rebuilt_checkpoint() {
+    let mut fixture = with_raised_epoch(1);
+    let checkpoint = directory().join(LEADER_EPOCH_CHECKPOINT);
+    fixture.disk.remove_file(&checkpoint).unwrap();
+    fixture.kill_and_reopen();
+    assert_true_epochs(&fixture, 1);
+}

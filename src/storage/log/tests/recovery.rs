@@ -342,6 +342,23 @@ fn leader_epochs_are_truncated_with_the_log_and_rebuilt_without_a_checkpoint() {
 }
 
 #[test]
+fn a_recovery_stores_the_epoch_that_a_power_loss_took_from_the_checkpoint() {
+    let mut fixture = Fixture::new(small());
+    fill(&mut fixture, 1);
+    fixture.flush();
+    let checkpoint = path("leader-epoch-checkpoint");
+    let flushed = fixture.disk.read_file(&checkpoint, 100).unwrap();
+    let log = &mut fixture.log;
+    log.append_as_leader(&batch(&["x"]), LeaderEpoch(7), NOW)
+        .unwrap();
+    let disk = fixture.disk.clone();
+    disk.write_file_atomically(&checkpoint, &flushed).unwrap();
+    fixture.kill_and_reopen();
+    let text = disk.read_file(&checkpoint, 100).unwrap();
+    assert_eq!(text, b"0\n2\n3 0\n7 1\n");
+}
+
+#[test]
 fn a_leader_epoch_is_in_the_checkpoint_before_a_run_of_its_batches_is_in_the_log() {
     let mut fixture = Fixture::new(small());
     fill(&mut fixture, 1);
