@@ -20,7 +20,7 @@ use milena_storage::log_dir::current_directory_name;
 use milena_storage::log_dir::retained::{self, CopyState};
 use milena_storage::partition_metadata::read_partition_metadata;
 use milena_storage::replica_state::ReplicaOffsets;
-use milena_storage::{Log, LogConfig, RecoveryInput, StorageError};
+use milena_storage::{DamagedTail, Log, LogConfig, RecoveryInput, RecoveryOptions, StorageError};
 use milena_wire::model::{BrokerId, DirectoryId, LeaderEpoch, TopicId, TopicPartition};
 
 /// A replica of a deleted topic, whose name is claimed.
@@ -258,8 +258,21 @@ impl LogDirs {
             Some(earlier) if is_marked => earlier.is_complete,
             _ => is_trusted,
         };
+        let boundary = image.copy_boundary(partition);
+        let has_all_writes = !dir.startup.may_lack_records();
+        let options = RecoveryOptions {
+            is_complete: has_all_writes,
+            // A copy that was shortened at its damage must not be preferred to the other ones.
+            damaged_tail: if has_all_writes && partition.replicas.len() > 1 {
+                DamagedTail::Refuse
+            } else {
+                DamagedTail::Salvage
+            },
+            boundary: boundary.as_ref(),
+            ..RecoveryOptions::default()
+        };
         probe::reach(Point::DeletionMissed);
-        self.retain_closed(dir, &replica, Some((is_complete, clock)))
+        self.retain_closed(dir, &replica, Some((is_complete, clock, options)))
     }
 
     /// Makes a copy of a log that is not open. With `recovery`, the log is recovered and flushed, and
@@ -268,13 +281,13 @@ impl LogDirs {
         &self,
         dir: &LogDir,
         replica: &DeletedReplica,
-        recovery: Option<(bool, Clock)>,
+        recovery: Option<(bool, Clock, RecoveryOptions<'_>)>,
     ) -> Result<bool, StorageError> {
         let name = &replica.name;
         let path = dir.device.path().join(current_directory_name(name));
         let offsets = dir.startup.stored(name, replica.topic_id).offsets();
         let mut state = replica.state(offsets);
-        if let Some((is_complete, clock)) = recovery {
+        if let Some((is_complete, clock, options)) = recovery {
             let input = RecoveryInput {
                 recovery_point: offsets.recovery_point,
                 log_start_offset: offsets.log_start,
@@ -286,7 +299,7 @@ impl LogDirs {
                 ..LogConfig::default()
             });
             let disk = Arc::clone(dir.device.disk());
-            let opened = Log::open(disk, path.clone(), config, &input, clock.wall());
+            let opened = Log::open_with(disk, path.clone(), config, &input, clock.wall(), options);
             match opened.and_then(|(mut log, _)| state.close(&mut log, true)) {
                 Ok(()) => {
                     let committed = committed_end(

@@ -166,6 +166,31 @@ fn a_missing_or_shortened_copy_never_leads_even_after_restarts() {
 }
 
 #[test]
+fn a_replica_that_was_damaged_while_it_missed_the_deletion_costs_no_record() {
+    // The first and last batches, and in each the leader epoch and the records.
+    for (index, byte) in [(3, 14), (9, 14), (3, 65), (9, 65)] {
+        Simulation::run(1, async |simulation| {
+            let (mut scenario, client, topic) = cluster(&simulation, &[&[1, 2, 3]]).await;
+            for id in BROKERS {
+                scenario.node(id).kill().await;
+            }
+            let log = directories(scenario.node(1), "letters-0").pop().unwrap();
+            let segment = log.join("00000000000000000000.log");
+            let batch_bytes = scenario.node(1).files()[&segment].len() / 10;
+            let position = index * batch_bytes + byte;
+            scenario.node(1).flip_bit_at(&segment, position, 5);
+            scenario.restart_together(&[2, 3], config).await;
+            scenario.broker(2).delete_topic("letters").await.unwrap();
+            scenario.restart(1, config(1)).await;
+            scenario.pass_seconds(3).await;
+            client.undelete(topic).await.unwrap();
+            scenario.wait_for_full_isr("letters").await;
+            assert_filled(&client, topic).await;
+        });
+    }
+}
+
+#[test]
 fn copies_survive_a_power_loss_of_all_nodes() {
     Simulation::run(1, async |simulation| {
         let (mut scenario, client, topic) = cluster(&simulation, &[&[1, 2, 3]]).await;
