@@ -155,9 +155,23 @@ impl Image {
             .filter_map(|(id, origin)| Some((self.topic_by_id(id)?, origin)))
     }
 
+    /// Returns where the own batches of a partition begin, if it has others.
+    pub fn copy_boundary(&self, id: &TopicId, partition: &PartitionImage) -> Option<CopyBoundary> {
+        let mirrored = self.mirror_boundary(partition);
+        let is_renamed = self.deleted.renamed().contains(id);
+        let Some(copy_epoch) = partition.restored_from().filter(|_| is_renamed) else {
+            return mirrored;
+        };
+        Some(CopyBoundary {
+            first_own_epoch: LeaderEpoch(copy_epoch.0.saturating_add(1)),
+            kept_producers: 0..0,
+            is_mirrored: mirrored.is_some(),
+        })
+    }
+
     /// Returns where the copied batches of a partition end. Before its promotion, all are copied.
     /// A promotion below [`SEAMLESS_LEVEL`] has marked their end in the log instead.
-    pub fn copy_boundary(&self, partition: &PartitionImage) -> Option<CopyBoundary> {
+    fn mirror_boundary(&self, partition: &PartitionImage) -> Option<CopyBoundary> {
         let first_own_epoch = match partition.mirror.as_ref().map(|mirror| &mirror.state) {
             Some(PartitionState::Promoted(_)) | None => partition.first_own_epoch?,
             Some(_) => LeaderEpoch(i32::MAX),
@@ -165,6 +179,7 @@ impl Image {
         Some(CopyBoundary {
             first_own_epoch,
             kept_producers: self.mirrors.skipped_producer_ids.clone(),
+            is_mirrored: true,
         })
     }
 

@@ -174,7 +174,7 @@ pub struct ProducerStates {
     unreplicated: BTreeMap<Offset, Offset>,
     end_offset: Offset,
     expiration_ms: i64,
-    /// Set in a mirror's log until the state has passed the copied batches.
+    /// Set until the state has passed the log's boundary.
     boundary_ahead: Option<Box<CopyBoundary>>,
 }
 
@@ -200,12 +200,18 @@ impl ProducerStates {
         self.boundary_ahead = ahead.cloned().map(Box::new);
     }
 
-    /// Forgets the producers of a mirror's source if `epoch` is beyond the copied batches. Call this
-    /// before a batch of that epoch is checked or applied.
+    /// Forgets the earlier producers if `epoch` is beyond the boundary. Call this before a batch of
+    /// that epoch is checked or applied.
     pub(crate) fn enter_epoch(&mut self, epoch: LeaderEpoch) {
         let is_reached = |boundary: &mut Box<CopyBoundary>| boundary.first_own_epoch <= epoch;
         if let Some(boundary) = self.boundary_ahead.take_if(is_reached) {
-            self.remove_if(|id, _| !boundary.kept_producers.contains(&id.0));
+            let is_forgotten = |id: ProducerId| !boundary.kept_producers.contains(&id.0);
+            self.remove_if(|id, _| is_forgotten(id));
+            // A producer with an open transaction stays for its marker.
+            let open = self.producers.iter_mut();
+            for (_, entry) in open.filter(|(id, _)| is_forgotten(**id)) {
+                entry.clear_batches();
+            }
         }
     }
 

@@ -475,8 +475,9 @@ async fn opens(fixture: &str) {
             assert_eq!((offsets.end.0, is_mirrored), *expected, "{name}");
         }
         if seen.is_promotion_in_metadata {
-            let promoted = &image.topic("promoted").expect("the topic").partitions[0];
-            assert!(image.copy_boundary(promoted).is_some());
+            let promoted = image.topic("promoted").expect("the topic");
+            let boundary = image.copy_boundary(&promoted.id, &promoted.partitions[0]);
+            assert!(boundary.is_some());
             assert!(image.mirrors.outcomes[0].committed_epoch.is_some());
         }
         let groups = image

@@ -188,7 +188,8 @@ impl PartitionActor {
         let image = self.latest_image.load();
         let partition = lookup::find(&image, &self.key);
         self.log.do_send(FollowPromotion {
-            boundary: partition.and_then(|(_, partition)| image.copy_boundary(partition)),
+            boundary: partition
+                .and_then(|(topic, partition)| image.copy_boundary(&topic.id, partition)),
             is_sealing: self.is_sealing(),
         });
     }

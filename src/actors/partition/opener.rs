@@ -400,7 +400,7 @@ impl PartitionOpener {
                 is_unverified: recorded == LOST_DIRECTORY
                     || partition.unverified_isr_member() == Some(self.broker),
                 config: Arc::clone(&rules.log),
-                boundary: image.copy_boundary(partition),
+                boundary: image.copy_boundary(&key.0, partition),
                 restored_from: partition.restored_from(),
                 is_restoring: restoring.is_some(),
                 may_lead_restored: restoring.is_some_and(|ids| ids.contains(&self.broker)),

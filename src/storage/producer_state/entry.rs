@@ -104,9 +104,13 @@ impl ProducerEntry {
     pub fn move_to_epoch(&mut self, epoch: ProducerEpoch) {
         if self.producer_epoch != epoch {
             self.producer_epoch = epoch;
-            self.recent = [RecentBatch::default(); BATCHES_RETAINED];
-            self.recent_count = 0;
+            self.clear_batches();
         }
+    }
+
+    pub(super) fn clear_batches(&mut self) {
+        self.recent = [RecentBatch::default(); BATCHES_RETAINED];
+        self.recent_count = 0;
     }
 
     /// Retains a batch, dropping the oldest if there are already five.

@@ -274,6 +274,7 @@ impl Loader<'_> {
         };
         let begin = scan.position();
         let boundary = self.context.options.boundary;
+        let boundary = boundary.filter(|boundary| boundary.is_mirrored);
         let mut plausibility = self.has_other_copy().then(|| Plausibility {
             epochs: self.epochs.clone().finish(),
             file: log.clone(),

@@ -250,10 +250,10 @@ impl Promotion {
     pub const ABORTED_MAX: usize = 20;
 }
 
-/// Separates the copied batches of a log from those that this cluster's clients have written.
+/// Separates a log's own batches from those of a mirror's source, or of the topic's former name.
 ///
-/// Both clusters may have issued the same producer ids, so the log forgets the source's producers at
-/// its first own batch. The copied batches may have gaps between their offsets.
+/// Two clusters may have issued the same producer ids, and a producer starts at sequence 0 for each
+/// name. New batches could pass as retries, so the log forgets the earlier producers at the boundary.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CopyBoundary {
     /// The lowest leader epoch of an own batch.
@@ -261,4 +261,6 @@ pub struct CopyBoundary {
     /// The producer ids that this cluster never issues. Their state stays, so that retries are
     /// recognized.
     pub kept_producers: Range<i64>,
+    /// Whether a mirror has copied earlier batches, which may have gaps between their offsets.
+    pub is_mirrored: bool,
 }

@@ -19,7 +19,7 @@ use milena_storage::journal::FLUSHED_TOGETHER_MIN;
 use milena_storage::log_dir::current_directory_name;
 use milena_storage::log_dir::retained::{self, CopyState};
 use milena_storage::partition_metadata::read_partition_metadata;
-use milena_storage::replica_state::ReplicaOffsets;
+use milena_storage::replica_state::{ReplicaOffsets, Stored};
 use milena_storage::{DamagedTail, Log, LogConfig, RecoveryInput, RecoveryOptions, StorageError};
 use milena_wire::model::{BrokerId, DirectoryId, LeaderEpoch, TopicId, TopicPartition};
 
@@ -250,7 +250,12 @@ impl LogDirs {
         }
         let stored = dir.startup.stored(name, id);
         if let Some(earlier) = earlier.as_ref().filter(|_| is_marked || !stored.is_own()) {
-            dir.startup.set_stored(name, id, earlier.offsets());
+            let mut offsets = earlier.offsets();
+            // The log has been in use since if a recovered quorum lacks its restoration.
+            if let Stored::Own(later) = stored {
+                offsets.log_start = offsets.log_start.max(later.log_start);
+            }
+            dir.startup.set_stored(name, id, offsets);
         }
         // As at any start, the only replica has nothing to be compared with.
         let is_trusted = !dir.startup.may_lack_records() || partition.replicas.len() == 1;
@@ -258,7 +263,7 @@ impl LogDirs {
             Some(earlier) if is_marked => earlier.is_complete,
             _ => is_trusted,
         };
-        let boundary = image.copy_boundary(partition);
+        let boundary = image.copy_boundary(&id, partition);
         let has_all_writes = !dir.startup.may_lack_records();
         let options = RecoveryOptions {
             is_complete: has_all_writes,

@@ -116,7 +116,8 @@ fn only_the_current_leader_completes_a_promotion_and_nothing_reverts_it() {
     change(&mut cluster, MirrorChange::Delete).unwrap();
     let promoted = partition(&cluster);
     assert_eq!(promoted.mirror, None);
-    let boundary = cluster.image().copy_boundary(&promoted).unwrap();
+    let id = cluster.image().topics.keys().next().unwrap();
+    let boundary = cluster.image().copy_boundary(id, &promoted).unwrap();
     assert!(
         sealing < boundary.first_own_epoch && boundary.first_own_epoch == promoted.leader_epoch
     );

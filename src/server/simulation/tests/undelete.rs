@@ -330,6 +330,44 @@ fn a_producer_with_the_old_id_never_writes_to_a_renamed_topic() {
 }
 
 #[test]
+fn a_producer_that_has_written_under_the_old_name_starts_anew_on_every_replica() {
+    Simulation::run(1, async |simulation| {
+        let (mut scenario, client, topic) = cluster(&simulation, &[&[1, 2, 3]]).await;
+        let write = async |topic, sequence| {
+            let producer = Some((ProducerId(7), sequence));
+            for _ in 0..10 {
+                let produced = client.produce(topic, 0, &[(None, 0)], simulation.now(), producer);
+                if let Ok((0, offset)) = produced.await {
+                    return offset;
+                }
+                simulation.pass(Duration::from_secs(1)).await;
+            }
+            panic!("sequence {sequence} is not accepted");
+        };
+        for sequence in 0..4 {
+            assert_eq!(write(topic, sequence).await, 10 + i64::from(sequence));
+        }
+        scenario.broker(1).delete_topic("letters").await.unwrap();
+        let topic = Topic {
+            name: "old",
+            ..topic
+        };
+        client.undelete(topic).await.unwrap();
+        scenario.wait_for_full_isr("old").await;
+        for sequence in 0..4 {
+            // The second write is a retry, after a change of leader.
+            assert_eq!(write(topic, sequence).await, 14 + i64::from(sequence));
+            let id = leader(&scenario.broker(1).image(), topic).0;
+            scenario.node(id).kill().await;
+            scenario.pass_seconds(3).await;
+            assert_eq!(write(topic, sequence).await, 14 + i64::from(sequence));
+            scenario.restart(id, config(id)).await;
+            scenario.wait_for_full_isr("old").await;
+        }
+    });
+}
+
+#[test]
 fn a_purge_and_the_expiry_erase_the_copies_also_on_a_broker_that_was_down() {
     for is_purged in [true, false] {
         Simulation::run(1, async |simulation| {

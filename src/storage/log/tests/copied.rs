@@ -12,6 +12,7 @@ fn boundary() -> CopyBoundary {
     CopyBoundary {
         first_own_epoch: OWN_EPOCH,
         kept_producers: KEPT..200,
+        is_mirrored: true,
     }
 }
 
@@ -93,6 +94,21 @@ fn a_follower_a_recovery_and_an_upload_forget_them_at_the_first_own_batch_and_on
         fixture.log.truncate_to(Offset(4), NOW).unwrap();
         assert_eq!(remembered(fixture.log.producers()), expected, "{roll_at:?}");
     }
+}
+
+#[test]
+fn an_open_transaction_outlasts_the_boundary_without_its_sequences() {
+    let mut fixture = copy();
+    let mut builder = BatchBuilder::new()
+        .base_offset(Offset(2))
+        .leader_epoch(EPOCH)
+        .producer(ProducerId(COLLIDING), ProducerEpoch(0), 1)
+        .transactional();
+    builder.append(NOW, None, Some(b"value"), &[]);
+    replicate(&mut fixture, &builder.build().unwrap());
+    fixture.log.assign_epoch(OWN_EPOCH);
+    assert_eq!(remembered(fixture.log.producers()), [vec![], vec![1]]);
+    assert_eq!(fixture.log.first_unstable_offset(), Some(Offset(2)));
 }
 
 #[test]
