@@ -10,7 +10,7 @@ use crate::image::Image;
 use crate::records::MetadataRecord;
 use crate::{deletion_hold, schema_ids};
 use milena_wire::model::mirror::TopicMode;
-use milena_wire::model::{BrokerId, LeaderEpoch, Timestamp};
+use milena_wire::model::{BrokerId, LeaderEpoch, Timestamp, TopicId};
 
 /// The leader epochs and partition epochs that each partition skips at least.
 const EPOCH_GAP: i32 = 100_000;
@@ -59,6 +59,19 @@ pub(crate) fn initial_leader_epoch(image: &Image) -> i32 {
     (image.next_producer_id / PRODUCER_IDS_PER_EPOCH).clamp(0, EPOCH_FLOOR_MAX) as i32
 }
 
+/// Returns records that keep the epochs of a deleted topic's copies while its leader epochs rise.
+fn copy_epochs(image: &Image, topic_id: TopicId) -> impl Iterator<Item = MetadataRecord> {
+    let retained = image.deleted.get(&topic_id).into_iter();
+    let partitions = retained.flat_map(|retained| retained.topic.partitions.iter());
+    partitions.zip(0..).map(
+        move |(deleted, partition)| MetadataRecord::RestoredPartition {
+            topic_id,
+            partition,
+            restored: deleted.after_restoration(),
+        },
+    )
+}
+
 /// Returns the records of a snapshot of `image` in which all brokers are fenced, no partition
 /// has a leader, deletion is on hold, mirrors are paused, and schema ids are skipped.
 ///
@@ -67,7 +80,13 @@ pub(crate) fn initial_leader_epoch(image: &Image) -> i32 {
 /// surviving replica from the ISR first.
 pub fn recovered_records(image: &Image, now: Timestamp) -> Vec<MetadataRecord> {
     let floor = epoch_floor(image, now);
-    let mut records = image.to_records();
+    let mut records = Vec::new();
+    for record in image.to_records() {
+        if let MetadataRecord::RetainTopic { id, .. } = record {
+            records.extend(copy_epochs(image, id));
+        }
+        records.push(record);
+    }
     for record in &mut records {
         match record {
             MetadataRecord::ProducerIds { next } => {

@@ -382,3 +382,14 @@ fn a_name_without_acls_is_refused_where_that_makes_it_public() {
     };
     assert!(check("t").is_ok() && check("u").is_err());
 }
+
+#[test]
+fn a_quorum_recovery_keeps_the_epoch_that_identifies_the_copies() {
+    let mut cluster = on(&[1, 2, 3], 2);
+    let copy_epoch = partition(&cluster).leader_epoch;
+    let id = delete_at(&mut cluster, "t", 0);
+    let recovered = crate::recovery::recovered_records(cluster.image(), Timestamp(0));
+    let image = Image::of_records(&recovered);
+    assert_eq!(image.copy_epoch((id, 0), BrokerId(1)), Some(copy_epoch));
+    assert!(image.deleted.get(&id).unwrap().topic.partitions[0].leader_epoch > copy_epoch);
+}
