@@ -107,7 +107,7 @@ async fn lift(session: &Session, arguments: &HoldArguments) -> Done {
         }
         if !may_lift(&health) {
             show(session, &health).await?;
-            return Err("nothing was changed; settle these problems, or accept their effects: those of retention, compaction and mirrors with --accept-retention, or all with --force".into());
+            return Err("nothing was changed; settle these problems, or accept their effects: those of retention, compaction, mirrors and later purges with --accept-retention, or all with --force".into());
         }
         health
     };

@@ -61,19 +61,28 @@ pub enum Finding {
     Mirrored,
     StrayRecords,
     UnknownObjects,
+    /// Deleted topics that only the hold keeps. Outdated metadata can lack their restoration.
+    ExpiredTopics,
+    /// The other deleted topics that can be restored.
+    DeletedTopics,
 }
 
 impl Finding {
     /// The findings that list every topic of a kind, whether or not it would lose records. They are
-    /// only notices, because nothing can settle them.
-    pub const NOTICES: [Finding; 2] = [Finding::Compaction, Finding::Mirrored];
+    /// only notices, because they need not be settled.
+    pub const NOTICES: [Finding; 3] = [
+        Finding::Compaction,
+        Finding::Mirrored,
+        Finding::DeletedTopics,
+    ];
 
     /// The deletions that follow from the settings of a topic.
-    pub const OF_TOPIC_SETTINGS: [Finding; 4] = [
+    pub const OF_TOPIC_SETTINGS: [Finding; 5] = [
         Finding::Retention,
         Finding::Compaction,
         Finding::SourceDeletion,
         Finding::Mirrored,
+        Finding::DeletedTopics,
     ];
 
     /// Returns the subject of the problem. Earlier releases send and expect the same words.
@@ -87,6 +96,8 @@ impl Finding {
             Finding::Mirrored => "source",
             Finding::StrayRecords => "strays",
             Finding::UnknownObjects => "objects",
+            Finding::ExpiredTopics => "expired",
+            Finding::DeletedTopics => "deleted",
         }
     }
 

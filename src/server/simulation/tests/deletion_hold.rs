@@ -136,6 +136,25 @@ fn a_start_with_the_hold_keeps_expired_records_until_it_is_lifted() {
 }
 
 #[test]
+fn a_deleted_topic_is_a_pending_decision_until_it_is_purged() {
+    Simulation::run(2, async |simulation| {
+        let store = SeededStore::new(1);
+        let site = Site::of(&simulation, &store, (HOST, &Files::new()), &[HTTP]).await;
+        for (name, kept_ms) in [("brief", "1"), ("recent", "86400000")] {
+            let kept = [("milena.deleted.retention.ms", kept_ms)];
+            site.broker.create_topic(name, 1, &kept).await.unwrap();
+        }
+        set_hold(&site.broker, true).await;
+        for name in ["brief", "recent"] {
+            site.broker.delete_topic(name).await.unwrap();
+        }
+        let expected = [("are purged: brief", true), ("they expire: recent", true)];
+        assert_health(&simulation, &expected).await;
+        lift(&site).await;
+    });
+}
+
+#[test]
 fn a_hold_on_a_running_broker_pauses_compaction_and_keeps_every_object() {
     Simulation::run(2, async |simulation| {
         let site = Site::of(

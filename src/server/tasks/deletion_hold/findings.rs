@@ -49,6 +49,14 @@ fn text(finding: Finding) -> [&'static str; 2] {
             "the cluster has no partition for the object store's records under",
             "add the missing partitions, recover the missing topic, or delete those objects",
         ],
+        Finding::ExpiredTopics => [
+            "once the hold is lifted, these deleted topics are purged:",
+            "keep each with `milena topics undelete`, or give it up with `milena topics purge`",
+        ],
+        Finding::DeletedTopics => [
+            "once the hold is lifted, these deleted topics are purged when they expire:",
+            "to keep one, run `milena topics undelete`",
+        ],
     }
 }
 

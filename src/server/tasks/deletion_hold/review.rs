@@ -22,7 +22,7 @@ use milena_storage::StorageError;
 use milena_telemetry::problems::Problems;
 use milena_tier::{Random, Tier, TierError};
 use milena_wire::model::health::{Kind, Problem, Severity};
-use milena_wire::model::{BrokerId, TopicId, TopicPartition, is_internal};
+use milena_wire::model::{BrokerId, Timestamp, TopicId, TopicPartition, is_internal};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The logs receive their settings shortly after the image is published.
@@ -135,6 +135,7 @@ impl Review {
         if !image.brokers.contains_key(&node) {
             return Ok(findings);
         }
+        findings.extend(deleted_topics(&image, self.clock.wall()));
         // A client may have created a missing topic again, on other brokers.
         self.dirs.set_strays_aside(&image, node, &*self.random);
         let strays = self.dirs.strays_with_records(&image).await?;
@@ -218,6 +219,17 @@ fn has_same_findings(reviewed: &Image, current: &Image) -> bool {
                     && reviewed.config(kind, &then.name) == current.config(kind, &now.name)
             })
         })
+}
+
+fn deleted_topics(image: &Image, now: Timestamp) -> impl Iterator<Item = (Finding, String)> {
+    image.deleted.oldest_first().map(move |retained| {
+        let finding = if retained.retention.expires_at <= now {
+            Finding::ExpiredTopics
+        } else {
+            Finding::DeletedTopics
+        };
+        (finding, retained.topic.name.to_string())
+    })
 }
 
 /// Returns what lifting the hold would do to a log. Blocks.
