@@ -172,6 +172,28 @@ fn corruption_in_an_old_segment_is_reported_until_the_file_is_restored() {
 }
 
 #[test]
+fn verify_finds_damage_in_the_copy_of_a_deleted_topic() {
+    let workspace = Workspace::new();
+    let server = Server::start(&workspace.path(""), &[]);
+    workspace.write("lines", "tea\n");
+    for line in ["produce t lines", "topics delete t --yes"] {
+        let address = server.address("PLAINTEXT");
+        workspace
+            .run(&format!("{line} -b {address}"))
+            .expect(0, &[]);
+    }
+    server.stop();
+    let data = workspace.path("data");
+    let entries = std::fs::read_dir(&data).expect("the directory");
+    let mut paths = entries.map(|entry| entry.expect("an entry").path());
+    let copy = paths.find(|path| path.to_string_lossy().ends_with("-retained"));
+    assert_eq!(verify(&data).0, Some(0));
+    flip_bit(&copy.expect("a copy").join("00000000000000000000.log"), 65);
+    let (status, output) = verify(&data);
+    assert_eq!(status, Some(1), "{output}");
+}
+
+#[test]
 fn verify_rejects_a_path_that_is_not_a_log_directory() {
     let dir = tempfile::tempdir().expect("a directory");
     let (status, output) = verify(dir.path());

@@ -97,10 +97,9 @@ pub fn list_directory(
                 &path,
                 "the saved copies of truncated records; not verified",
             )),
-            (name, None) if log_dir::retained::parse_name(name).is_some() => report(Finding::note(
-                &path,
-                "belongs to a deleted topic that can be restored; not verified",
-            )),
+            (name, None) if log_dir::retained::parse_name(name).is_some() => {
+                contents.partitions.push(path);
+            }
             (_, None) => report(Finding::note(
                 &path,
                 "not recognised; the broker ignores it",
