@@ -34,6 +34,7 @@ use self::sessions::Sessions;
 use self::topics::Topics;
 use milena_actors::partition::settings::SettingsSource;
 use milena_actors::runtime::clock::Clock;
+use milena_actors::runtime::majority_time::MajorityTime;
 use milena_api::authorization::DenialLogging;
 use milena_api::gateway::StaticConfig;
 use milena_api::registry_link::RegistryLink;
@@ -71,6 +72,8 @@ pub struct Parts {
     pub metrics: Metrics,
     pub shutdown: Shutdown,
     pub clock: Clock,
+    /// The source of the records' timestamps.
+    pub time: MajorityTime,
     pub random: Random,
     pub memory: Memory,
     /// `socket.request.max.bytes`.

@@ -1,7 +1,7 @@
-//! The time of the majority of brokers, which replaces a wall clock that is behind in records.
+//! The time of the majority of brokers, which replaces a wrong wall clock in records and schedules.
 //!
 //! Append times and commit times decide when data expires. The clock watch sets the majority's time,
-//! and the data arbiters read it. Invariant: the result is never earlier than the wall clock.
+//! and the data arbiters read it. Invariant: a stamp is never earlier than the wall clock.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
@@ -33,6 +33,17 @@ impl MajorityTime {
             return wall;
         }
         wall.max(clock.wall_from(Timestamp(self.0.origin.load(Relaxed))))
+    }
+
+    /// Returns the wall-clock time, or the majority's if the wall clock is ahead or behind.
+    pub fn now(&self, clock: Clock) -> Timestamp {
+        let wall = clock.wall();
+        let right = clock.wall_from(Timestamp(self.0.origin.load(Relaxed)));
+        if self.is_known() && wall.0.abs_diff(right.0) > CLOCK_TOLERANCE_MS {
+            right
+        } else {
+            wall
+        }
     }
 
     pub fn is_known(&self) -> bool {

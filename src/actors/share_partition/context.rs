@@ -12,6 +12,7 @@ use crate::coordinator::peers::{Call, PeerSettings, Peers};
 use crate::partition::host::PartitionRouter;
 use crate::partition::messages::PartitionKey;
 use crate::runtime::clock::Clock;
+use crate::runtime::majority_time::MajorityTime;
 use crate::runtime::panic_watch::OnPanic;
 use crate::share_state::ShareStateClient;
 use milena_coordination::share_partition::{Backoff, DeliveryConfig};
@@ -40,6 +41,8 @@ pub type ProduceRulesSource = Arc<dyn Fn(&TopicSettings) -> ProduceRules + Send 
 pub struct ShareParts {
     pub broker: BrokerId,
     pub clock: Clock,
+    /// Decides when scheduled records are due.
+    pub time: MajorityTime,
     pub tables: ConfigTables,
     pub partitions: PartitionRouter,
     pub state: ShareStateClient,

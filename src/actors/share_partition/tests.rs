@@ -101,6 +101,7 @@ impl ShareFixture {
         tokio::time::pause();
         let partitions = Fixture::start(Arc::new(MemoryDisk::new()), &[]).await;
         let parts = ShareParts {
+            time: Default::default(),
             broker: NODE,
             clock: partitions.clock,
             tables: ConfigTables {

@@ -70,7 +70,7 @@ impl Preparation<'_> {
             Some(topic) => topic,
             None => Box::pin(self.create_topic()).await?,
         };
-        let now = self.api.parts.clock.wall();
+        let now = self.api.parts.time.now(self.api.parts.clock);
         let bytes_max = batch_bytes_max(self.api, &topic);
         for (index, record) in records.iter().enumerate() {
             self.check(&topic, record, bytes_max, now)

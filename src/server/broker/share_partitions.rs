@@ -48,6 +48,7 @@ impl ShareHosts {
         let parts = ShareParts {
             broker: config.node.id,
             clock,
+            time: time.clone(),
             tables: tables.clone(),
             partitions: partitions.clone(),
             state: state.clone(),

@@ -193,7 +193,7 @@ impl SharePartitionActor {
         let schedule = self.settings.delivery.is_scheduled.then(|| Schedule {
             name: &self.identity.name,
             from,
-            wall: clock.wall(),
+            wall: self.context.parts.time.now(clock),
             now,
             decoded_bytes: Cell::new(0),
         });

@@ -67,6 +67,7 @@ pub(in crate::sites) fn start(
             metrics: handles.metrics,
             shutdown: handles.shutdown,
             clock: handles.clock,
+            time: handles.hold.majority_time().clone(),
             random: handles.random,
             memory,
             request_bytes_max,
