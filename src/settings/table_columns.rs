@@ -22,12 +22,22 @@ const COLUMNS_MAX: usize = 1_000;
 /// One declaration, such as `customer.id:long`.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Column<'a> {
+    /// The whole declaration.
+    pub text: &'a str,
     /// The names of the enclosing objects, and then of the field.
     pub path: Vec<&'a str>,
     /// The type of the field, or of its elements.
     pub kind: &'a str,
     /// Whether the field is an array.
     pub is_list: bool,
+}
+
+impl Column<'_> {
+    /// Whether both declare the same field, or one declares a field inside the other's.
+    pub fn overlaps(&self, other: &Column<'_>) -> bool {
+        let mut names = self.path.iter().zip(&other.path);
+        names.all(|(own, other)| own == other)
+    }
 }
 
 /// Returns the precision and the scale of `decimal(P,S)`.
@@ -70,14 +80,7 @@ pub fn parse(text: &str) -> Result<Vec<Column<'_>>, InvalidConfigValue> {
         let invalid =
             |reason: &str| InvalidConfigValue(format!("the column `{declaration}` {reason}"));
         let column = parse_one(declaration).map_err(|reason| invalid(&reason))?;
-        let overlaps = |other: &Column<'_>| {
-            other
-                .path
-                .iter()
-                .zip(&column.path)
-                .all(|(one, next)| one == next)
-        };
-        if columns.iter().any(overlaps) {
+        if columns.iter().any(|other| other.overlaps(&column)) {
             return Err(invalid("is declared twice"));
         }
         if columns.len() == COLUMNS_MAX {
@@ -108,6 +111,7 @@ fn parse_one(declaration: &str) -> Result<Column<'_>, String> {
         return Err("has an empty name, or more than eight levels".to_owned());
     }
     Ok(Column {
+        text: declaration,
         path,
         kind,
         is_list: element.is_some(),

@@ -58,6 +58,8 @@ pub struct Outside {
     pub random: Random,
 }
 
+const FILE_SCHEME: &str = "file://";
+
 /// Where tables are.
 pub struct Lake {
     pub(crate) warehouse: Warehouse,
@@ -109,12 +111,16 @@ impl Lake {
                 None => Catalog::Warehouse,
             },
         };
-        let location = location.strip_prefix("file://").unwrap_or(location);
-        let warehouse = if location.contains(":/") {
-            open_bucket(location, &value, &outside)?
+        let path = location.strip_prefix(FILE_SCHEME).unwrap_or(location);
+        let mut warehouse = if path.contains(":/") {
+            open_bucket(path, &value, &outside)?
         } else {
-            open_directory(location.into(), &outside.blocking, may_create).await?
+            open_directory(path.into(), &outside.blocking, may_create).await?
         };
+        // Some engines read only tables whose paths have a scheme.
+        if location.starts_with(FILE_SCHEME) && warehouse.url.starts_with('/') {
+            warehouse.url.insert_str(0, FILE_SCHEME);
+        }
         Ok(Lake {
             warehouse,
             catalog,

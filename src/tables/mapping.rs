@@ -10,7 +10,7 @@ use crate::rows::{self, RowBuilder};
 use crate::table::Table;
 use milena_registry::client::{Decoder, Transport};
 use milena_registry::typed::{Member, Shape};
-use milena_settings::table_columns::{decimal, parse};
+use milena_settings::table_columns::{Column, decimal, parse};
 
 const HISTORY: &str = "milena.mappings";
 const HISTORY_MAX: usize = 32;
@@ -21,7 +21,7 @@ pub struct Mapping {
     /// Whether schema ids are ignored.
     #[serde(rename = "raw")]
     pub is_raw: bool,
-    /// The declarations of columns for JSON without a schema. `None` keeps those that the table has.
+    /// The declarations of columns for JSON without a schema. They add to those that the table has.
     pub columns: Option<String>,
 }
 
@@ -55,10 +55,11 @@ impl Table<'_> {
     /// Makes a mapping the current one, and adds its declared columns.
     pub(crate) async fn adopt_mapping(&mut self, wanted: &Mapping) -> Result<Mapping> {
         let mut history = self.mappings()?;
-        let columns = wanted
-            .columns
-            .clone()
-            .or_else(|| history.last()?.columns.clone());
+        let earlier = history.last().and_then(|last| last.columns.as_deref());
+        let columns = match (earlier, wanted.columns.as_deref()) {
+            (Some(earlier), Some(new)) => Some(merge(earlier, new)?),
+            (earlier, new) => earlier.or(new).map(str::to_owned),
+        };
         let mapping = Mapping {
             is_raw: wanted.is_raw,
             columns,
@@ -78,10 +79,22 @@ impl Table<'_> {
     }
 }
 
+fn columns(declarations: &str) -> Result<Vec<Column<'_>>> {
+    parse(declarations).map_err(|error| TableError::Invalid(error.0))
+}
+
+/// Returns the `earlier` declarations that the `new` ones do not replace, followed by those.
+fn merge(earlier: &str, new: &str) -> Result<String> {
+    let new = columns(new)?;
+    let mut kept = columns(earlier)?;
+    kept.retain(|column| !new.iter().any(|other| other.overlaps(column)));
+    Ok(Vec::from_iter(kept.iter().chain(&new).map(|column| column.text)).join(","))
+}
+
 /// Returns `None` if there are no declarations.
 fn shape(declarations: &str) -> Result<Option<Shape>> {
     let mut members = Vec::new();
-    for column in parse(declarations).map_err(|error| TableError::Invalid(error.0))? {
+    for column in columns(declarations)? {
         let shape = primitive(column.kind);
         insert(
             &mut members,

@@ -5,7 +5,6 @@
 
 use std::collections::BTreeMap;
 
-use crc_fast::{CrcAlgorithm, Digest};
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Result, TableError, unreadable};
@@ -93,6 +92,17 @@ impl Progress {
     }
 }
 
+/// Returns the progress of earlier snapshots, at distances that double.
+pub(crate) fn history(metadata: &Metadata) -> Vec<Progress> {
+    let summaries = metadata
+        .ancestors()
+        .filter_map(|snapshot| snapshot.summary.get(KEY));
+    let sample = summaries
+        .enumerate()
+        .filter(|(age, _)| age.is_power_of_two());
+    Vec::from_iter(sample.filter_map(|(_, json)| serde_json::from_str(json).ok()))
+}
+
 impl Position {
     /// Returns a position with nothing known about the records before it.
     pub(crate) fn at(next_offset: i64) -> Position {
@@ -113,10 +123,5 @@ impl Position {
 }
 
 pub(crate) fn fingerprint(record: &ConsumerRecord) -> (i64, u32) {
-    let mut digest = Digest::new(CrcAlgorithm::Crc32Iscsi);
-    digest.update(&record.timestamp.0.to_be_bytes());
-    for part in [&record.key, &record.value].into_iter().flatten() {
-        digest.update(part);
-    }
-    (record.offset.0, digest.finalize() as u32)
+    (record.offset.0, record.fingerprint())
 }

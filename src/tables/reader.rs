@@ -6,6 +6,7 @@
 use tokio::time::Instant;
 
 use crate::error::{Result, TableError};
+use crate::metadata::Metadata;
 use crate::progress::{Offsets, Position, Progress};
 use crate::resume::{Bounds, bounds, gap};
 use crate::worker::{FETCH_BYTES, POLL_TIME, STALL_TIME, Source, Worker};
@@ -38,7 +39,7 @@ impl Reader {
     pub(crate) async fn open<T: Transport>(
         worker: &Worker<T>,
         source: Source,
-        committed: &Progress,
+        committed: (&Progress, &Metadata),
         accept: &dyn Fn(String) -> Result<()>,
     ) -> Result<Reader> {
         let consumer = worker.consumer("none", FETCH_BYTES)?;

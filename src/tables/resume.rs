@@ -7,11 +7,12 @@ use std::collections::BTreeMap;
 use tokio::time::Instant;
 
 use crate::error::{Result, TableError};
-use crate::progress::{Position, Progress, fingerprint};
+use crate::metadata::Metadata;
+use crate::progress::{Position, Progress, fingerprint, history};
 use crate::worker::{POLL_TIME, STALL_TIME, Source, Worker, stalled};
 use milena_client::Consumer;
 use milena_registry::client::Transport;
-use milena_wire::model::{Offset, TopicPartition};
+use milena_wire::model::{Offset, TopicId, TopicPartition};
 
 /// The first offset and the last stable offset of each partition.
 pub(crate) type Bounds = BTreeMap<i32, (i64, i64)>;
@@ -41,13 +42,19 @@ pub(crate) fn gap(index: i32, next: i64, (start, end): (i64, i64)) -> Option<Str
     }
 }
 
+/// Compares pairs of a cluster id and a topic id. A topic keeps its id in a restored cluster, and old
+/// brokers report the id zero.
+fn is_same_topic(table: &(String, String), source: &(String, String)) -> bool {
+    table == source || table.1 == source.1 && source.1 != TopicId::default().to_string()
+}
+
 impl<T: Transport> Worker<T> {
     /// Returns the positions from which to read. `accept` gets each gap, and fails to refuse it.
     pub(crate) async fn resume(
         &self,
         source: &Source,
         bounds: &Bounds,
-        committed: &Progress,
+        (committed, metadata): (&Progress, &Metadata),
         accept: &dyn Fn(String) -> Result<()>,
     ) -> Result<Progress> {
         let is_new = committed.partitions.is_empty();
@@ -56,10 +63,13 @@ impl<T: Transport> Worker<T> {
             .keys()
             .all(|index| bounds.contains_key(index));
         let last_rows = self.compare_last_rows(source, bounds, committed).await?;
-        // A promoted mirror has other ids.
-        let is_copy =
-            has_partitions && !last_rows.is_empty() && last_rows.values().all(|is_equal| *is_equal);
-        let continues = !is_new && (committed.source == source.ids || is_copy);
+        let is_same = is_same_topic(&committed.source, &source.ids);
+        // A mirror has another id.
+        let is_copy = !is_same
+            && has_partitions
+            && (last_rows.values().any(|is_equal| *is_equal)
+                || self.has_earlier_rows(source, bounds, metadata).await?);
+        let continues = !is_new && (is_same || is_copy);
         if continues && !has_partitions {
             return Err(TableError::Unavailable(
                 "the source lists fewer partitions than the table has".to_owned(),
@@ -68,7 +78,7 @@ impl<T: Transport> Worker<T> {
         if !(is_new || continues) {
             let (cluster, id) = &committed.source;
             accept(format!(
-                "the table is from the topic with id {id} in the cluster {cluster}, and the present topic, with id {}, does not have its last records",
+                "the table is from the topic with id {id} in the cluster {cluster}, and the present topic, with id {}, does not have its last records, so it would be copied from its start",
                 source.ids.1
             ))?;
         }
@@ -97,6 +107,22 @@ impl<T: Transport> Worker<T> {
             source: source.ids.clone(),
             partitions,
         })
+    }
+
+    /// Whether the topic has a last row of an earlier snapshot, as a mirror that was behind does.
+    async fn has_earlier_rows(
+        &self,
+        source: &Source,
+        bounds: &Bounds,
+        metadata: &Metadata,
+    ) -> Result<bool> {
+        for earlier in history(metadata) {
+            let last_rows = self.compare_last_rows(source, bounds, &earlier).await?;
+            if last_rows.values().any(|is_equal| *is_equal) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Returns for each partition whether its last record before the position equals the table's last

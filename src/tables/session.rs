@@ -57,7 +57,7 @@ impl<'a, T: Transport> Session<'a, T> {
             report(Event::Skipped(&gap));
             Ok(())
         };
-        let reader = Reader::open(worker, source, &committed, &accept).await?;
+        let reader = Reader::open(worker, source, (&committed, table.metadata()), &accept).await?;
         let metadata = table.metadata();
         let committed_at = metadata
             .current()

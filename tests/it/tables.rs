@@ -4,6 +4,7 @@ use std::process::Command;
 
 use milena::testing::TestBroker;
 
+use crate::binary::Server;
 use crate::workspace::{Outcome, Workspace};
 
 const SYNC: &str = "tables sync t --warehouse lake --until-end";
@@ -81,6 +82,53 @@ fn a_table_keeps_its_declared_columns_and_the_records_that_do_not_fit_them() {
     site.run(SYNC)
         .expect(0, &["committed 3 rows, 2 of them with a kafka_error"]);
     site.run(VERIFY).expect(0, &["4 equal"]);
+    site.produce("t", "{\"id\": \"text\"}\n{\"total\": \"text\"}\n");
+    site.run(&format!("{SYNC} --columns total:double"))
+        .expect(0, &["committed 2 rows, 2 of them with a kafka_error"]);
+}
+
+#[test]
+fn a_copy_that_lacks_the_newest_rows_counts_as_truncated() {
+    let site = Site::new(&[]);
+    site.produce("t", "a\nb\n");
+    site.run(SYNC).expect(0, &[]);
+    let copied = site.run("consume t -e --output json").expect(0, &[]).stdout;
+    site.produce("t", "c\n");
+    site.run(SYNC).expect(0, &[]);
+    site.run("topics delete t --yes").expect(0, &[]);
+    site.broker.topic("t", 1);
+    site.workspace.write("copied", copied);
+    site.run("produce t copied --input json").expect(0, &[]);
+    site.run(SYNC).expect(1, &["partition 0 was truncated"]);
+    site.run(&format!("{SYNC} --skip-gaps")).expect(0, &[]);
+    site.produce("t", "x\n");
+    site.run(SYNC).expect(0, &["committed 1 row"]);
+}
+
+#[test]
+fn a_warehouse_keeps_its_file_scheme_and_opens_without_it() {
+    let site = Site::new(&[]);
+    site.produce("t", "a\n");
+    let url = format!("file://{}", site.workspace.path("lake").display());
+    site.run(&format!("tables sync t --warehouse {url} --until-end"))
+        .expect(0, &["committed 1 row"]);
+    let metadata = site.workspace.path("lake/t/metadata/v1.metadata.json");
+    let metadata = std::fs::read_to_string(metadata).expect("the metadata");
+    assert!(metadata.contains(&url), "{metadata}");
+    site.produce("t", "b\n");
+    site.run(SYNC).expect(0, &["committed 1 row"]);
+    site.run(VERIFY).expect(0, &["2 equal"]);
+}
+
+#[test]
+fn a_rehearsing_broker_writes_no_table() {
+    let workspace = Workspace::new();
+    let lake = workspace.path("lake");
+    let warehouse = format!("milena.tables.warehouse={}", lake.display());
+    let settings = [&*warehouse, "milena.tier.read.only=true"];
+    let log = Server::start(&workspace.path(""), &settings).stop();
+    assert!(log.contains("writes no Iceberg tables"), "{log}");
+    assert!(!lake.exists());
 }
 
 #[test]

@@ -38,7 +38,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         .at_least(0)
         .doc("How long obsolete objects and the objects of deleted topics stay in the store, in milliseconds. A longer `file.delete.delay.ms` takes precedence for obsolete objects."),
     boolean("milena.tier.read.only", "false")
-        .doc("Whether the broker only reads from the object store. Set it to rehearse a recovery beside the original cluster."),
+        .doc("Whether the broker only reads from the object store, and writes no Iceberg tables. Set it to rehearse a recovery beside the original cluster."),
     boolean("milena.tier.claim", "false")
         .doc("Whether the broker claims a store without an owner marker, although the cluster has used a store before. Set it for one start, after checking that the store is the right one."),
     text("milena.tier.proxy.url")

@@ -8,6 +8,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
+use crc_fast::{CrcAlgorithm, Digest};
 
 use super::streamed_records::StreamedRecords;
 use super::{
@@ -59,6 +60,18 @@ impl ConsumerRecord {
     pub fn header(&self, key: &str) -> Option<&Bytes> {
         let (_, value) = self.headers.iter().rfind(|(name, _)| name == key)?;
         value.as_ref()
+    }
+
+    /// Returns a checksum of the timestamp, the key and the value, by which a copy of the topic is
+    /// recognized. Tables and the journals of dead letters store it.
+    #[doc(hidden)]
+    pub fn fingerprint(&self) -> u32 {
+        let mut digest = Digest::new(CrcAlgorithm::Crc32Iscsi);
+        digest.update(&self.timestamp.0.to_be_bytes());
+        for part in [&self.key, &self.value].into_iter().flatten() {
+            digest.update(part);
+        }
+        digest.finalize() as u32
     }
 
     /// Returns the memory of the key, the value and the headers.

@@ -52,7 +52,7 @@ pub(super) struct Service {
 }
 
 impl Service {
-    /// Returns `None` if the broker has no warehouse.
+    /// Returns `None` if the broker has no warehouse, or must not write to it.
     pub(super) fn new(
         handles: &Handles,
         config: &ServerConfig,
@@ -63,6 +63,10 @@ impl Service {
         let warehouse = file
             .get::<String>(key!("milena.tables.warehouse"))
             .filter(|text| !text.is_empty())?;
+        if config.is_tier_read_only() {
+            log::warn!("milena.tier.read.only is set, so this broker writes no Iceberg tables");
+            return None;
+        }
         // They are never joined, so that a hanging file system cannot delay the shutdown.
         let threads = handles.threads.start_low_priority("tables", FILE_THREADS);
         let threads = threads
