@@ -1,9 +1,10 @@
 //! The compacted topic `_redrive-TOPIC`, which has the letters that were sent and the plan of the
 //! latest round.
 //!
-//! The keys are `TOPIC_ID PARTITION BLOCK`, with a bit for each of 4,096 offsets, and `TOPIC_ID plan`,
-//! with JSON. Invariant: a writer uses the topic's name as its transactional id, so only the latest
-//! run can plan a round.
+//! The keys are `TOPIC_ID PARTITION BLOCK`, with a bit for each of 4,096 offsets, and `TOPIC_ID plan`
+//! and `TOPIC_ID PARTITION last`, with JSON. The last letter that was read identifies a mirrored
+//! partition, which has another topic id. Invariant: a writer uses the topic's name as its
+//! transactional id, so only the latest run can plan a round.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,6 +18,7 @@ use milena_client::{
     TopicDescription,
 };
 use milena_wire::model::{ErrorCode, Offset, TopicPartition};
+use milena_wire::record::ConsumerRecord;
 
 const BLOCK_OFFSETS: i64 = 4_096;
 const BLOCK_BYTES: usize = BLOCK_OFFSETS as usize / 8;
@@ -48,6 +50,16 @@ pub(crate) struct PlannedBatch {
     pub(crate) letters: Vec<Position>,
 }
 
+/// The offset and the fingerprint of a letter.
+type Identity = (Offset, u32);
+
+/// What the journal has for one partition of a topic with another id.
+#[derive(Default)]
+struct ForeignPartition {
+    last_read: Option<Identity>,
+    sent: BTreeMap<Block, Vec<u8>>,
+}
+
 pub(crate) struct Journal {
     name: String,
     /// The id of the dead-letter topic, so that a new topic with its name starts afresh.
@@ -57,6 +69,9 @@ pub(crate) struct Journal {
     sent: BTreeMap<Block, Vec<u8>>,
     unsaved: BTreeSet<Block>,
     plan: Option<Plan>,
+    last_read: BTreeMap<i32, Identity>,
+    /// By topic id and partition. It is empty once the journal is open.
+    foreign: BTreeMap<(String, i32), ForeignPartition>,
 }
 
 impl Journal {
@@ -74,6 +89,8 @@ impl Journal {
             sent: BTreeMap::new(),
             unsaved: BTreeSet::new(),
             plan: None,
+            last_read: BTreeMap::new(),
+            foreign: BTreeMap::new(),
         };
         let end = journal
             .prepare(client, is_writer)
@@ -89,7 +106,51 @@ impl Journal {
             );
             applied.ok_or_else(|| RedriveError::InvalidJournal(journal.name.clone()))?;
         }
+        journal.adopt_copies(topic, reader).await?;
         Ok(journal)
+    }
+
+    /// Takes over the sent letters of each partition of which this topic has a copy.
+    async fn adopt_copies(
+        &mut self,
+        topic: &TopicDescription,
+        reader: &mut Reader,
+    ) -> Result<(), RedriveError> {
+        for ((_, index), foreign) in std::mem::take(&mut self.foreign) {
+            let exists = topic.partitions.iter().any(|info| info.partition == index);
+            let Some((offset, fingerprint)) = foreign.last_read.filter(|_| exists) else {
+                continue;
+            };
+            let partition = TopicPartition::new(&*topic.name, index);
+            let letter = reader.record_at(&partition, offset).await?;
+            if let Some(letter) = letter.filter(|letter| letter.fingerprint() == fingerprint) {
+                self.note_read(&letter);
+                for (block, bits) in foreign.sent {
+                    self.add_sent(block, &bits);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn add_sent(&mut self, block: Block, bits: &[u8]) {
+        let sent = self.sent.entry(block);
+        let sent = sent.or_insert_with(|| vec![0; BLOCK_BYTES]);
+        for (own, added) in sent.iter_mut().zip(bits) {
+            if *own | added != *own {
+                *own |= added;
+                self.unsaved.insert(block);
+            }
+        }
+    }
+
+    /// Notes a letter before it can be sent.
+    pub(crate) fn note_read(&mut self, letter: &ConsumerRecord) {
+        let last = self.last_read.get(&letter.partition);
+        if last.is_none_or(|(offset, _)| *offset < letter.offset) {
+            let identity = (letter.offset, letter.fingerprint());
+            self.last_read.insert(letter.partition, identity);
+        }
     }
 
     /// Returns the end of the journal.
@@ -139,18 +200,31 @@ impl Journal {
     /// Returns `None` if the record is invalid.
     fn apply(&mut self, key: &[u8], value: Option<&[u8]>) -> Option<()> {
         match *Vec::from_iter(str::from_utf8(key).ok()?.split(' ')) {
-            [id, ..] if id != self.topic_id => {}
+            [id, "plan"] if id != self.topic_id => {}
             [_, "plan"] => self.plan = value.map(serde_json::from_slice).transpose().ok()?,
-            [_, partition, block] => {
-                let bits = value.filter(|bits| bits.len() == BLOCK_BYTES)?;
-                self.sent.insert(
-                    (partition.parse().ok()?, block.parse().ok()?),
-                    bits.to_vec(),
-                );
+            [id, partition, "last"] => {
+                let partition = partition.parse().ok()?;
+                let identity = serde_json::from_slice(value?).ok()?;
+                match self.foreign_partition(id, partition) {
+                    Some(foreign) => foreign.last_read = Some(identity),
+                    None => _ = self.last_read.insert(partition, identity),
+                }
+            }
+            [id, partition, block] => {
+                let bits = value.filter(|bits| bits.len() == BLOCK_BYTES)?.to_vec();
+                let block: Block = (partition.parse().ok()?, block.parse().ok()?);
+                match self.foreign_partition(id, block.0) {
+                    Some(foreign) => foreign.sent.insert(block, bits),
+                    None => self.sent.insert(block, bits),
+                };
             }
             _ => return None,
         }
         Some(())
+    }
+
+    fn foreign_partition(&mut self, id: &str, partition: i32) -> Option<&mut ForeignPartition> {
+        (id != self.topic_id).then(|| self.foreign.entry((id.to_owned(), partition)).or_default())
     }
 
     /// The round whose outcome is not stored yet.
@@ -197,6 +271,12 @@ impl Journal {
         writer.begin_transaction()?;
         for block @ (partition, index) in &self.unsaved {
             send(format!("{partition} {index}"), Some(&self.sent[block]));
+        }
+        for (partition, identity) in &self.last_read {
+            if self.unsaved.iter().any(|block| block.0 == *partition) {
+                let json = serde_json::json!(identity).to_string();
+                send(format!("{partition} last"), Some(json.as_bytes()));
+            }
         }
         let json = plan.map(|plan| serde_json::json!(plan).to_string());
         send("plan".to_owned(), json.as_deref().map(str::as_bytes));

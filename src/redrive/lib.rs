@@ -247,6 +247,7 @@ impl Redrive {
     ) -> Result<bool, E> {
         let deadline = Instant::now() + STEP_TIME;
         while let Some(record) = self.next_record().await? {
+            self.journal.note_read(&record);
             if self.journal.is_sent((record.partition, record.offset)) {
                 self.summary.sent_before += 1;
             } else {

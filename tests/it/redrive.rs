@@ -59,6 +59,29 @@ impl Office {
 }
 
 #[test]
+fn a_copy_of_the_topic_keeps_its_sent_letters_and_another_topic_starts_afresh() {
+    let office = Office::new();
+    office.write("__connect.errors.", &[(0, r#"{"n":1}"#), (1, r#"{"n":2}"#)]);
+    office
+        .run(&format!("{SEND} --where n=1"))
+        .expect(0, &["Sent 1 letter"]);
+    let recreate = || {
+        office.run("topics delete dlq --yes").expect(0, &[]);
+        office.broker.topic("dlq", 1);
+    };
+    let copied = office.run("consume dlq -e --output json").stdout;
+    office.workspace.write("copied", copied);
+    recreate();
+    office.run("produce dlq copied --input json").expect(0, &[]);
+    office
+        .run(SEND)
+        .expect(0, &["Sent 1 letter", "left out: 1"]);
+    recreate();
+    office.write("__connect.errors.", &[(2, r#"{"n":3}"#), (3, r#"{"n":4}"#)]);
+    office.run(SEND).expect(0, &["Sent 2 letters"]);
+}
+
+#[test]
 fn a_preview_writes_nothing_and_filtered_runs_send_each_letter_once() {
     let office = Office::new();
     office.write("__connect.errors.", &[(0, r#"{"n":1}"#), (1, r#"{"n":2}"#)]);
