@@ -15,7 +15,7 @@ use crate::{MirrorError, Source};
 use milena_client::{ConfigEntry, ConfigResource, ConfigResourceType, ConfigSource};
 use milena_metadata::config_check::check_value;
 use milena_metadata::min_isr::MIN_ISR;
-use milena_metadata::{ConfigLayers, EffectiveConfig, Image, ResourceKind};
+use milena_metadata::{ConfigLayers, EffectiveConfig, Image, ResourceKind, table_settings};
 use milena_settings::config_key::ConfigTable;
 use milena_settings::key;
 use milena_wire::CollectTree as _;
@@ -68,6 +68,8 @@ pub(crate) enum Omission {
     InvalidValue(String),
     /// It validates schema ids, and the mirror copies no schemas.
     NoSchemas,
+    /// It enables a table, which two clusters must not both write after a promotion.
+    Table,
 }
 
 /// The configuration of a source's topic, as far as this cluster can use it.
@@ -148,6 +150,11 @@ impl CopiedConfig {
         translate_timestamp_limits(&mut values);
         translate_redpanda(&mut values);
         config.exclude(&mut values, settings);
+        let table = values.get(table_settings::ENABLE);
+        if table.is_some_and(|value| table_settings::is_true(&value.text)) {
+            let key = table_settings::ENABLE.to_owned();
+            config.omitted.insert(key, Omission::Table);
+        }
         values.retain(|name, _| !LOCAL_KEYS.iter().any(|local| name.starts_with(local)));
         for (name, value) in values {
             let validates = name.ends_with(".schema.validation") && value.text == "true";

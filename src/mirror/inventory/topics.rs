@@ -77,6 +77,8 @@ impl<'a> Stocktake<'a> {
         let local = image.topic(name);
         let origin = local.and_then(|local| image.mirrors.topics.get(&local.id));
         let origin = origin.filter(|origin| Some(&*origin.mirror) == scope.mirror);
+        // A deletion ends the mirroring of a promoted topic.
+        let is_restored = local.is_some_and(|local| image.deleted.restoration(&local.id).is_some());
         let is_readable = topic
             .permissions
             .is_none_or(|bits| bits & 1 << AclOperation::Read as i8 != 0);
@@ -98,6 +100,9 @@ impl<'a> Stocktake<'a> {
             (None, Choice::Unselected) => items.exclude(TOPIC, name, "not in --topics"),
             (None, Choice::Excluded) => items.exclude(TOPIC, name, "by --exclude"),
             (None, Choice::Reserved) => items.leave(TOPIC, name, RESERVED),
+            (None, Choice::Ended) if is_restored => {
+                items.exclude(TOPIC, name, "it was deleted and restored here");
+            }
             (None, Choice::Ended) => items.leave(TOPIC, name, ENDED),
             (None, Choice::Selected) if local.is_some() => items.fail_topic(name, NAME_TAKEN),
             (None, Choice::Selected) if !is_readable => items.fail_topic(name, NO_READ),
@@ -127,6 +132,9 @@ impl<'a> Stocktake<'a> {
                     format!("the value {} is invalid here", shown(value).up_to(40))
                 }
                 Omission::NoSchemas => format!("it needs the schemas of {REGISTRY_URL}"),
+                Omission::Table => {
+                    "the table continues only if you move the key to this cluster".to_owned()
+                }
             };
             self.leave_setting(&item(key), key, &cause);
         }

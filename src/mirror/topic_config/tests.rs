@@ -55,6 +55,14 @@ fn schema_validation_is_copied_only_together_with_the_schemas() {
 }
 
 #[test]
+fn a_table_is_reported_instead_of_being_enabled() {
+    let config = copy("", "milena.table.enable=true milena.table.raw=true", "");
+    assert_eq!(value(&config, "milena.table.enable"), None);
+    let omitted = [("milena.table.enable".to_owned(), Omission::Table)];
+    assert_eq!(config.omitted, omitted.into());
+}
+
+#[test]
 fn redpandas_retention_and_flushing_keep_their_meaning() {
     let defaults = "delete.retention.ms=-1 flush.ms=100 flush.bytes=262144 write.caching=false";
     let config = copy(defaults, "", "");

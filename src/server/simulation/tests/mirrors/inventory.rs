@@ -9,6 +9,7 @@ use super::combinations::wait_for_promotion;
 use super::conditions::{pass, with_pair};
 use super::site::{MIRROR, Pair};
 use milena_client::NewTopic;
+use milena_wire::model::deleted_topics::Undeletion;
 use milena_wire::model::mirror::{Action, Operation};
 use milena_wire::model::{Offset, TopicPartition};
 
@@ -68,6 +69,37 @@ fn each_topic_group_and_setting_is_copied_excluded_or_left_behind() {
             .await;
         pass(&pair, 10).await;
         assert_eq!(differences(&pair).await, [""; 0]);
+    });
+}
+
+#[test]
+fn a_promoted_topic_that_is_deleted_and_restored_is_not_left_behind() {
+    with_pair(async |pair| {
+        for name in [PLAIN, "jobs"] {
+            pair.old.create(NewTopic::new(name)).await;
+        }
+        pair.create_mirror(&[]).await;
+        pair.start_topics(".*", None).await;
+        pair.status_when(|status| status.topics.len() == 2).await;
+        pair.apply(Action::Promote).await;
+        wait_for_promotion(&pair).await;
+        let admin = &pair.new.admin;
+        admin.delete_topics(vec![PLAIN.to_owned()]).await.unwrap();
+        pass(&pair, 2).await;
+        let deleted = admin.list_deleted_topics(None).await.unwrap().remove(0);
+        let undeletion = Undeletion {
+            validate_only: false,
+            id: deleted.id,
+            name: deleted.name,
+            configs: Vec::new(),
+        };
+        admin.undelete_topic(undeletion).await.unwrap();
+        pass(&pair, 2).await;
+        expect![[r#"
+            excluded: 1 topic (letters): it was deleted and restored here
+            copied: 1 topic (jobs)
+        "#]]
+        .assert_eq(&inventory(&pair).await);
     });
 }
 
