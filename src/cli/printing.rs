@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use crate::terminal;
 
 static HAS_LOST_OUTPUT: AtomicBool = AtomicBool::new(false);
+static HAS_OUTPUT_ENDED: AtomicBool = AtomicBool::new(false);
 
 /// Prints the last output of a command, and returns its exit status.
 pub(crate) fn print(text: &str) -> ExitCode {
@@ -42,12 +43,18 @@ fn write_output(text: &str) {
 
 /// Reports the first failure to write the output. A closed pipe (`| head`) is not one.
 pub(crate) fn check_output(written: std::io::Result<()>) {
+    HAS_OUTPUT_ENDED.fetch_or(written.is_err(), Ordering::Relaxed);
     if let Err(error) = written
         && error.kind() != ErrorKind::BrokenPipe
         && !HAS_LOST_OUTPUT.swap(true, Ordering::Relaxed)
     {
         print_error(&format!("cannot write to standard output: {error}"));
     }
+}
+
+/// Whether a write has failed, also to a closed pipe. A command that prints without end then stops.
+pub(crate) fn has_output_ended() -> bool {
+    HAS_OUTPUT_ENDED.load(Ordering::Relaxed)
 }
 
 /// Turns a success into a failure if output was lost.

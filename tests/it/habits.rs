@@ -166,3 +166,19 @@ fn a_command_fails_if_its_output_is_lost() {
             .expect(1, &["cannot write to standard output"]);
     }
 }
+
+#[test]
+#[cfg(target_os = "linux")]
+fn the_verifiable_clients_stop_when_their_output_is_lost() {
+    let desk = Desk::new();
+    desk.feed("produce orders", "tea\n").expect(0, &[]);
+    for line in [
+        "verifiable-producer --topic orders --throughput 10",
+        "verifiable-consumer --topic orders --group-id billing",
+    ] {
+        let full = std::fs::File::options().write(true).open("/dev/full");
+        let mut command = desk.workspace.command(crate::workspace::MILENA, line);
+        Outcome::of(command.stdout(full.expect("the device")))
+            .expect(1, &["cannot write to standard output"]);
+    }
+}

@@ -9,6 +9,7 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use super::print_event;
+use crate::printing::has_output_ended;
 use crate::session::{self, Done, Failure, SessionArguments};
 use crate::signals::StopSignals;
 use milena_client::{Consumer, ConsumerRebalanceListener, OffsetAndMetadata};
@@ -129,7 +130,7 @@ async fn read(arguments: &VerifiableConsumerArguments, consumer: &Consumer) -> D
     print_event("startup_complete", json!({}));
     let total = usize::try_from(arguments.max_messages).unwrap_or(usize::MAX);
     let mut count = 0;
-    while count < total {
+    while count < total && !has_output_ended() {
         let records = tokio::select! {
             biased;
             (_, status) = signals.next() => {
@@ -138,15 +139,28 @@ async fn read(arguments: &VerifiableConsumerArguments, consumer: &Consumer) -> D
             }
             records = consumer.poll(POLL) => records?,
         };
-        let records = &records[..records.len().min(total - count)];
+        let (records, surplus) = records.split_at(records.len().min(total - count));
+        unread(consumer, surplus).await?;
         if records.is_empty() {
             continue;
         }
         count += records.len();
         let ends = consumed(records, arguments.verbose);
-        if !arguments.enable_autocommit {
+        if has_output_ended() {
+            unread(consumer, records).await?;
+        } else if !arguments.enable_autocommit {
             commit(consumer, ends).await;
         }
+    }
+    Ok(())
+}
+
+/// Seeks back to records that were not printed, so that no automatic commit passes them.
+async fn unread(consumer: &Consumer, records: &[ConsumerRecord]) -> Done {
+    let runs = records.chunk_by(|one, next| one.partition == next.partition);
+    for run in runs.rev() {
+        let partition = TopicPartition::new(run[0].topic.clone(), run[0].partition);
+        consumer.seek(&partition, run[0].offset).await?;
     }
     Ok(())
 }

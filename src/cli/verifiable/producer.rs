@@ -11,6 +11,7 @@ use serde_json::json;
 use tokio::time::{Instant, sleep_until};
 
 use super::print_event;
+use crate::printing::has_output_ended;
 use crate::session::{self, Done, Failure, Session, SessionArguments};
 use crate::signals::StopSignals;
 use milena_client::Producer;
@@ -106,7 +107,7 @@ async fn send(session: &Session, arguments: &VerifiableProducerArguments) -> Don
     let total = u64::try_from(arguments.max_messages).unwrap_or(u64::MAX);
     let mut sent = 0;
     let mut stopped = None;
-    while sent < total {
+    while sent < total && !has_output_ended() {
         let due = match u32::try_from(arguments.throughput) {
             Ok(limit @ 1..) => began + Duration::from_secs(sent) / limit,
             _ => began,
