@@ -129,7 +129,11 @@ impl Files {
     fn write(&self, path: &Path, bytes: &[u8]) -> Result<(), StorageError> {
         let directory = path.parent().unwrap_or(&self.root);
         self.disk.create_dir_all(directory)?;
-        self.disk.write_file_atomically(path, bytes)?;
+        if let Err(error) = self.disk.write_file_atomically(path, bytes) {
+            // A retry can have another name, so nothing would replace this file.
+            let _ = self.disk.remove_file(&path.with_added_extension("tmp"));
+            return Err(error);
+        }
         // A concurrent write may have created a directory without having flushed its entry yet.
         directory
             .ancestors()
