@@ -299,12 +299,10 @@ impl Queue {
     /// Completes a batch. A failure becomes `Undecided` if an earlier attempt may have been stored.
     fn finish(&mut self, index: usize, result: Result<Written, ClientError>) -> Option<Finished> {
         let sent = self.sent.remove(index)?;
-        let result = result.map_err(|error| {
-            if sent.may_be_written {
-                ClientError::Undecided(error.to_string())
-            } else {
-                error
-            }
+        let result = result.map_err(|error| match error {
+            ClientError::Undecided(_) => error,
+            _ if sent.may_be_written => ClientError::Undecided(error.to_string()),
+            _ => error,
         });
         Some(Finished {
             number: sent.sending.number,
