@@ -106,7 +106,7 @@ def main() -> None:
     if options.records < 3 or options.rounds < 1:
         parser.error("there must be at least three records and one round")
     signal.signal(signal.SIGTERM, signal.default_int_handler)
-    harness.Milena.final_overrides = ["milena.deleted.retention.ms=0", *options.override]
+    harness.Milena.override_all(["milena.deleted.retention.ms=0", *options.override])
     print("| Nodes | Batches | Server |", " | ".join(COLUMNS), "|\n" + "|---" * (3 + len(COLUMNS)) + "|")
     for nodes in options.nodes:
         new_server = brokers.cluster if nodes == 3 else brokers.broker

@@ -143,6 +143,15 @@ class Milena(Broker):
     # Settings that take precedence over `overrides`. The `--override` option of a benchmark sets them for all nodes.
     final_overrides: Sequence[str] = ()
 
+    @classmethod
+    def override_all(cls, settings: Sequence[str]) -> None:
+        """Set `final_overrides`. A misspelt key would only cause a warning in the nodes' logs, so it ends the program here."""
+        for setting in settings:
+            report = milena("config", "check", "/dev/stdin", stdin=f"node.id=1\n{setting}", status=None).text
+            if ignored := [line for line in report.splitlines() if " is ignored" in line]:
+                raise SystemExit(f"--override {setting}: {ignored[0]}")
+        cls.final_overrides = settings
+
     def command(self) -> Sequence[object]:
         """If `$MILENA_BIN_BEFORE` names an earlier release, every other start uses it, so that a cluster runs mixed versions."""
         self.starts += 1

@@ -180,7 +180,7 @@ def main() -> int:
         return 0
     # `Deployment.close` reports the crashes.
     harness.Broker.on_crash = None
-    harness.Milena.final_overrides = options.override
+    harness.Milena.override_all(options.override)
     if options.binary:
         os.environ["MILENA_BIN"] = options.binary
     try:
