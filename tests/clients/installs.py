@@ -362,13 +362,13 @@ def minio() -> None:
         raise Missing(str(error)) from None
 
 
-def with_volumes(program: str) -> tuple[list[str], dict[str, str]]:
+def with_volumes(program: str, interpreter: str | None = None) -> tuple[list[str], dict[str, str]]:
     """The suite gets a mount namespace, so that its file systems end with it."""
     if os.geteuid() != 0 or not os.path.exists("/dev/loop-control"):
         raise Missing("needs root and loop devices")
     debian("mkfs.ext4", "e2fsprogs")
     debian("mkfs.xfs", "xfsprogs")
-    return ["unshare", "--mount", python(), str(SUITES_DIR / program)], {}
+    return ["unshare", "--mount", interpreter or python(), str(SUITES_DIR / program)], {}
 
 
 def dual_stack() -> tuple[list[str], dict[str, str]]:
@@ -402,7 +402,8 @@ def unattended() -> tuple[list[str], dict[str, str]]:
     minio()
     needs("openssl")
     debian("faketime")
-    return with_volumes("unattended")
+    command, _ = with_volumes("unattended", python("tables-python", TABLE_PACKAGES))
+    return command, {"AWS_EC2_METADATA_DISABLED": "true"}
 
 
 def slowness() -> tuple[list[str], dict[str, str]]:

@@ -2,6 +2,7 @@
 import contextlib
 import itertools
 import threading
+import time
 from collections.abc import Iterator, Mapping
 from typing import Any
 
@@ -15,6 +16,8 @@ from retriable import retried
 PATIENT = {"metadata.recovery.strategy": "none", "reconnect.backoff.max.ms": 200, "retry.backoff.max.ms": 200, "log_level": 0}
 # Values by partition and offset.
 Records = dict[tuple[int, int], bytes]
+# librdkafka reports no offset for a batch that only the response to a later one has acknowledged. These numbers stand in.
+UNKNOWN_OFFSETS = itertools.count(-1, -1)
 
 
 def read_topic(client: Mapping[str, Any], topic: str, partitions: int) -> Records:
@@ -34,7 +37,14 @@ def read_topic(client: Mapping[str, Any], topic: str, partitions: int) -> Record
     return found
 
 
+def with_offsets(expected: Records, found: Records) -> Records:
+    """Give each record with an unknown offset that of an equal record which no other has claimed."""
+    unclaimed = {(place[0], value): place for place, value in found.items() if place not in expected}
+    return {unclaimed.pop((place[0], value), place) if place[1] < 0 else place: value for place, value in expected.items()}
+
+
 def same_records(found: Records, expected: Records, what: str) -> None:
+    expected = with_offsets(expected, found)
     different = sorted(set(found.items()) ^ set(expected.items()))
     equal([(key, value[:20], key in found) for key, value in different[:3]], [], f"of {len(different)} lost, changed or repeated {what}")
 
@@ -76,9 +86,10 @@ class Application:
 
 
 class Writer(Application):
-    """An idempotent producer, which writes ten records in each round."""
+    """An idempotent producer, which writes ten records in each round. Their timestamps are `delay_seconds` ahead."""
 
-    def __init__(self, client: Mapping[str, Any], topic: str, partitions: int, pause_seconds: float) -> None:
+    def __init__(self, client: Mapping[str, Any], topic: str, partitions: int, pause_seconds: float, delay_seconds: float = 0) -> None:
+        self.delay_seconds = delay_seconds
         self.client = client
         self.topic = topic
         self.partitions = partitions
@@ -92,7 +103,8 @@ class Writer(Application):
         if error:
             self.errors.append(str(error))
         else:
-            self.acknowledged[message.partition(), message.offset()] = message.value()
+            offset = message.offset()
+            self.acknowledged[message.partition(), next(UNKNOWN_OFFSETS) if offset is None else offset] = message.value()
 
     def run(self) -> None:
         producer = Producer({**self.client, "enable.idempotence": True, "linger.ms": 0, "queue.buffering.max.messages": 500})
@@ -100,7 +112,7 @@ class Writer(Application):
             for number in range(10 * turn, 10 * turn + 10):
                 with contextlib.suppress(BufferError):
                     producer.produce(self.topic, b"%d " % number + b"x" * (number % 900), partition=number % self.partitions,
-                                     on_delivery=self.delivered)
+                                     timestamp=int((time.time() + self.delay_seconds) * 1000), on_delivery=self.delivered)
             producer.poll(0)
         equal(producer.flush(120), 0, "the number of records without an outcome")
 

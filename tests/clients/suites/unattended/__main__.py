@@ -1,7 +1,8 @@
 """A cluster with all features runs through a series of faults, and nobody repairs it.
 
 Each episode has one or two faults and a flipped bit. The health check must name each fault while it lasts, and pass after it.
-At the end, every acknowledged record must be stored exactly once. MINUTES sets the duration, and SEED the order of the faults.
+At the end, every acknowledged record must be stored exactly once, and each table must have exactly the records of its topic.
+MINUTES sets the duration, and SEED the order of the faults.
 """
 import contextlib
 import itertools
@@ -13,12 +14,15 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
+import webhooks
 from confluent_kafka import KafkaError
 from deployment import PASSWORD, Deployment, audit_file, log_dir
 from faults import FAULTS, TOTAL_POWER_LOSS, Fault, flipped_bit
+from lake import verify_table
 from workload import Workload
 
 import harness
+from applications import Ledger, read_topic
 from checks import check, equal, finish, has, true
 from harness import Node, wait_until
 
@@ -59,14 +63,24 @@ def hold(strikes: Sequence[Strike]) -> None:
 
 
 def episode(strikes: Sequence[Strike], meanwhile: Callable[[], None] = lambda: None) -> None:
+    """A topic is deleted and restored around the start of the faults, or around their end. Without a node, it is around both."""
+    delete, restore = workload.delete_archive, workload.restore_archive
+    is_down = any(fault == TOTAL_POWER_LOSS for fault, _ in strikes)
+    before, during, after = (delete, None, restore) if is_down else choices.choice([(delete, restore, None), (None, delete, restore)])
     with flipped_bit(choices.choice(deployment.nodes), choices):
+        if before:
+            before()
         with contextlib.ExitStack() as stack:
             for fault, node in strikes:
                 stack.enter_context(ending_anyway(fault, node))
             await_naming(strikes)
             meanwhile()
+            if during:
+                during()
             hold(strikes)
         harness.wait_for_value("the list of problems", lambda: failures(deployment.problems()), [], seconds=180, every=1)
+        if after:
+            after()
         workload.await_progress()
 
 
@@ -137,6 +151,15 @@ with contextlib.ExitStack() as resources:
     with check(f"exactly the {workload.ledger.progress()} committed transactions are visible"):
         workload.ledger.verify()
         workload.reader.finish()
+    for table in ("orders", "clicks", "archive"):
+        with check(f"the table {table} has exactly one row for each acknowledged record"):
+            verify_table(deployment, table, workload.earlier[table])
+    with check("the table ledger has exactly one row for each committed record"):
+        verify_table(deployment, "ledger", read_topic(workload.client, "ledger", Ledger.PARTITIONS))
+    with check("each scheduled record was delivered, not before its time, and not after its acceptance"):
+        workload.reminders.verify(workload.earlier["reminders"])
+    with check("each status of the HTTP API was true"):
+        webhooks.verify(deployment, workload.webhooks)
     with check(f"the {workload.registrar.progress()} acknowledged schemas have their ids"):
         workload.registrar.verify()
     for topic in ("clicks", "legacy"):

@@ -1,7 +1,10 @@
-"""Three nodes with TLS, logins, ACLs for a group, the audit log, the registry and tiering, each on a volume of its own."""
+"""Three nodes with TLS, logins, ACLs for a group, the audit log, the registry, the HTTP API, tiering and tables, each on its own volume."""
+import base64
 import contextlib
+import http.client
 import json
 import pathlib
+import ssl
 from typing import Any
 
 import harness
@@ -18,20 +21,22 @@ PLAIN = "org.apache.kafka.common.security.plain.PlainLoginModule required"
 USERS = " ".join(f'user_{it}="{PASSWORD}"' for it in ("admin", "shop", "guest"))
 FILE_SYSTEMS = ("ext4", "xfs", "ext4")
 FREE_BYTES = 500 * MIB
+WAREHOUSE = "s3://lake"
 SETTINGS = {
     "default.replication.factor": 3, "min.insync.replicas": 2, "log.flush.interval.messages": 1,
-    "offsets.topic.num.partitions": 3, "transaction.state.log.num.partitions": 3,
+    "offsets.topic.num.partitions": 3, "transaction.state.log.num.partitions": 3, "share.coordinator.state.topic.num.partitions": 3,
     "listener.security.protocol.map": "CLIENTS:SASL_SSL,INTERNAL:SSL,CONTROLLER:SSL", "inter.broker.listener.name": "INTERNAL",
     "ssl.truststore.location": "ca.pem", "sasl.enabled.mechanisms": "PLAIN",
     "listener.name.internal.ssl.client.auth": "required", "listener.name.controller.ssl.client.auth": "required",
     "listener.name.clients.plain.sasl.jaas.config": f"{PLAIN} {USERS};",
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
     "super.users": "User:admin;User:CN=node-1;User:CN=node-2;User:CN=node-3",
-    "milena.registry.enable": "true", "milena.registry.https": "on",
+    "milena.registry.enable": "true", "milena.registry.https": "on", "milena.http.api.enable": "true", "milena.http.api.https": "on",
+    "milena.tables.warehouse": WAREHOUSE, "milena.tables.config.file": "lake.properties",
     # These intervals fit weeks of operation into the run. All timeouts have their defaults.
     "milena.scrub.interval.ms": 30_000, "log.roll.ms": 60_000, "log.retention.check.interval.ms": 5000,
     "remote.log.manager.task.interval.ms": 2000, "milena.tier.backup.interval.ms": 10_000, "milena.tier.snapshot.interval.ms": 10_000,
-    "leader.imbalance.check.interval.seconds": 10}
+    "leader.imbalance.check.interval.seconds": 10, "milena.tables.commit.interval.ms": 5000}
 
 
 class Deployment:
@@ -45,6 +50,11 @@ class Deployment:
         self.nodes = [Node("node", number, "broker,controller") for number in (1, 2, 3)]
         self.addresses = ",".join(node.bootstrap for node in self.nodes)
         self.registry_ports = [harness.free_port() for _ in self.nodes]
+        self.http_ports = [harness.free_port() for _ in self.nodes]
+        self.store.create_bucket("lake")
+        self.lake = {"s3.endpoint": self.store.url, "s3.access-key-id": stores.ACCESS_KEY, "s3.secret-access-key": stores.SECRET_KEY,
+                     "s3.path-style-access": "true", "client.region": "us-east-1"}
+        write_properties(pathlib.Path("lake.properties"), self.lake)
         for node, kind in zip(self.nodes, FILE_SYSTEMS, strict=True):
             stack.enter_context(volume(kind, node.data_dir, FREE_BYTES))
             stack.callback(node.kill)
@@ -56,7 +66,7 @@ class Deployment:
         create_authority()
         controllers = [self.links.relay(node.port + 1) for node in self.nodes]
         voters = ",".join(f"{number}@{address}" for number, address in enumerate(controllers, 1))
-        for node, controller, registry in zip(self.nodes, controllers, self.registry_ports, strict=True):
+        for node, controller, registry, api in zip(self.nodes, controllers, self.registry_ports, self.http_ports, strict=True):
             issue(node, 100 * DAY)
             control_clock(node)
             internal = harness.free_port()
@@ -65,7 +75,8 @@ class Deployment:
                 "listeners": f"CLIENTS://{node.bootstrap},INTERNAL://127.0.0.1:{internal},CONTROLLER://{node.controller}",
                 "advertised.listeners": f"CLIENTS://{node.bootstrap},INTERNAL://{self.links.relay(internal)},CONTROLLER://{controller}",
                 "ssl.keystore.location": f"node-{node.number}.pem", "milena.audit.file": audit_file(node),
-                "milena.registry.listener": f"127.0.0.1:{registry}", "milena.http.listener": f"127.0.0.1:{node.port + MONITORING}"})
+                "milena.registry.listener": f"127.0.0.1:{registry}", "milena.http.api.listener": f"127.0.0.1:{api}",
+                "milena.http.listener": f"127.0.0.1:{node.port + MONITORING}"})
         write_properties(pathlib.Path("admin.properties"), {
             "security.protocol": "SASL_SSL", "ssl.truststore.type": "PEM", "ssl.truststore.location": "ca.pem", "sasl.mechanism": "PLAIN",
             "sasl.jaas.config": f'{PLAIN} username="admin" password="{PASSWORD}";'})
@@ -74,6 +85,15 @@ class Deployment:
         """Return the configuration of librdkafka for a user."""
         return {"bootstrap.servers": self.addresses, "security.protocol": "SASL_SSL", "ssl.ca.location": "ca.pem",
                 "sasl.mechanism": "PLAIN", "sasl.username": user, "sasl.password": PASSWORD, **PATIENT}
+
+    def request(self, port: int, method: str, path: str, body: str | None = None) -> tuple[int, Any]:
+        """Call the registry or the HTTP API as the user `shop`, and return the status and the JSON of the response."""
+        login = base64.b64encode(f"shop:{PASSWORD}".encode()).decode()
+        tls = ssl.create_default_context(cafile="ca.pem")
+        with contextlib.closing(http.client.HTTPSConnection("127.0.0.1", port, timeout=30, context=tls)) as connection:
+            connection.request(method, path, body, {"Authorization": f"Basic {login}", "Content-Type": "application/json"})
+            response = connection.getresponse()
+            return response.status, json.loads(response.read())
 
     def milena(self, line: str, status: int | None = 0) -> harness.Result:
         return harness.milena(*line.split(), "-b", self.addresses, "--command-config", "admin.properties", status=status, seconds=300)

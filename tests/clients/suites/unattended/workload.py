@@ -1,15 +1,15 @@
 """The applications of the unattended cluster, and the checks of what they were promised."""
-import base64
 import contextlib
 import http.client
 import json
 import pathlib
-import ssl
 from collections.abc import Mapping
 from typing import Any
 
+import reminders
+import webhooks
 from confluent_kafka import Consumer, KafkaError, Producer
-from deployment import PASSWORD, Deployment
+from deployment import Deployment
 
 import harness
 from applications import PATIENT, Application, Ledger, Records, Writer, read_topic, same_records
@@ -19,6 +19,7 @@ PARTITIONS = 6
 PAUSE_SECONDS = 0.25
 TIERED = "--config remote.storage.enable=true --config local.retention.ms=20000 --config segment.ms=30000"
 UNFLUSHED = f"--config flush.messages={2**63 - 1}"
+TABLE = "--config milena.table.enable=true"
 
 
 class Reader(Application):
@@ -49,21 +50,14 @@ class Reader(Application):
 class Registrar(Application):
     """Registers one new schema after the other, each through the next broker."""
 
-    def __init__(self, ports: list[int]) -> None:
-        self.ports = ports
-        self.tls = ssl.create_default_context(cafile="ca.pem")
+    def __init__(self, deployment: Deployment) -> None:
+        self.ports = deployment.registry_ports
+        self.call = deployment.request
         self.acknowledged: list[tuple[int, Any]] = []
         super().__init__("the registry's client", 3)
 
     def progress(self) -> int:
         return len(self.acknowledged)
-
-    def call(self, port: int, method: str, path: str, body: str | None = None) -> tuple[int, Any]:
-        login = base64.b64encode(f"shop:{PASSWORD}".encode()).decode()
-        with contextlib.closing(http.client.HTTPSConnection("127.0.0.1", port, timeout=30, context=self.tls)) as connection:
-            connection.request(method, path, body, {"Authorization": f"Basic {login}", "Content-Type": "application/json"})
-            response = connection.getresponse()
-            return response.status, json.loads(response.read())
 
     def run(self) -> None:
         for number in self.rounds():
@@ -82,22 +76,32 @@ class Registrar(Application):
 
 
 class Workload:
-    """`clicks` is tiered, only `views` is not flushed, and `legacy` is a tiered mirror of the runner's server until it is promoted."""
+    """`clicks` is tiered, only `views` is not flushed, and `legacy` is a tiered mirror of the runner's server until it is promoted.
+
+    `archive` is deleted and restored in each episode. It has a table, like `orders`, `clicks` and `ledger`.
+    """
 
     def __init__(self, deployment: Deployment) -> None:
         self.deployment = deployment
         self.client = deployment.client("shop")
         for line in ("configs --alter --broker-defaults --add-config milena.acl.group.applications=User:shop",
                      "acls --add --allow-principal Group:applications --operation All --topic * --group * --transactional-id *",
-                     f"topics create orders --partitions {PARTITIONS}", f"topics create ledger --partitions {Ledger.PARTITIONS}",
-                     f"topics create clicks --partitions {PARTITIONS} {TIERED}",
+                     f"topics create orders --partitions {PARTITIONS} {TABLE}", f"topics create archive --partitions {PARTITIONS} {TABLE}",
+                     f"topics create ledger --partitions {Ledger.PARTITIONS} {TABLE}",
+                     f"topics create clicks --partitions {PARTITIONS} {TIERED} {TABLE}",
+                     f"topics create {webhooks.TOPIC} --partitions {webhooks.PARTITIONS}",
+                     f"topics create {reminders.TOPIC} --partitions {PARTITIONS} --config milena.share.scheduled=true",
+                     f"configs --alter --group {reminders.GROUP} --add-config share.auto.offset.reset=earliest",
                      f"topics create views --partitions {PARTITIONS} {UNFLUSHED}"):
             deployment.milena(line)
         self.start_mirror()
-        self.writers = {topic: Writer(self.client, topic, PARTITIONS, PAUSE_SECONDS) for topic in ("orders", "clicks", "views")}
+        self.writers = {topic: Writer(self.client, topic, PARTITIONS, PAUSE_SECONDS) for topic in ("orders", "clicks", "views", "archive")}
         self.writers["legacy"] = Writer({"bootstrap.servers": BOOTSTRAP, **PATIENT}, "legacy", PARTITIONS, PAUSE_SECONDS)
+        self.writers[reminders.TOPIC] = Writer(self.client, reminders.TOPIC, PARTITIONS, PAUSE_SECONDS, reminders.DELAY_SECONDS)
+        self.reminders = reminders.Reminders(deployment)
+        self.webhooks = [webhooks.Webhooks(deployment, f"webhook {number}", PAUSE_SECONDS) for number in (1, 2, 3)]
         self.ledger = Ledger(self.client, PAUSE_SECONDS)
-        self.registrar = Registrar(deployment.registry_ports)
+        self.registrar = Registrar(deployment)
         self.reader = Reader(self.client, list(self.writers))
         # The records of the writers that have been replaced, by topic.
         self.earlier: dict[str, Records] = {topic: {} for topic in self.writers}
@@ -110,7 +114,7 @@ class Workload:
         self.deployment.milena("mirrors --start --mirror old --topics legacy")
 
     def applications(self) -> list[Application]:
-        return [*self.writers.values(), self.ledger, self.registrar, self.reader]
+        return [*self.writers.values(), self.ledger, self.registrar, self.reader, self.reminders, *self.webhooks]
 
     def await_progress(self) -> None:
         before = {it: it.progress() for it in self.applications() if not it.ending.is_set()}
@@ -133,6 +137,15 @@ class Workload:
         self.deployment.milena("mirrors --promote --mirror old --topics legacy --timeout 240000")
         self.start_writer("legacy")
 
+    def delete_archive(self) -> None:
+        """Its producer would create the topic again, so it ends first."""
+        self.stop_writer("archive")
+        self.deployment.milena("topics delete archive")
+
+    def restore_archive(self) -> None:
+        self.deployment.milena("topics undelete archive")
+        self.start_writer("archive")
+
     def error_of_guest(self) -> int | None:
         """Return the error of a write by a user outside the group."""
         errors: list[Any] = []
@@ -144,8 +157,8 @@ class Workload:
     def finish(self) -> None:
         for topic in self.writers:
             self.stop_writer(topic)
-        self.ledger.finish()
-        self.registrar.finish()
+        for application in (self.ledger, self.registrar, *self.webhooks):
+            application.finish()
 
     def verify_topic(self, topic: str) -> None:
         expected, received = self.earlier[topic], self.reader.received[topic]
