@@ -57,14 +57,19 @@ pub struct Level {
 impl Level {
     /// Whether this many quarters of the floor remain after a write of `bytes`.
     fn leaves(&self, quarters: u64, bytes: u64) -> bool {
-        let has_inodes =
-            |it: Space| it.free >= (it.total / DEFAULT_PART).min(INODES_MAX) / 4 * quarters;
+        let has_inodes = |inodes: Space| inodes.free >= inode_floor(inodes) / 4 * quarters;
         self.floor == 0
             || self.bytes.free
                 >= (self.floor / 4)
                     .saturating_mul(quarters)
                     .saturating_add(bytes)
                 && self.inodes.is_none_or(has_inodes)
+    }
+
+    /// Returns the number of free inodes if it is below a tenth, or below four times their floor.
+    pub fn scarce_inodes(&self) -> Option<u64> {
+        let inodes = self.inodes.filter(|_| self.floor > 0)?;
+        (inodes.free < (inodes.total / 10).max(4 * inode_floor(inodes))).then_some(inodes.free)
     }
 
     /// Returns the level at which producers stop, or this one if it is lower.
@@ -94,6 +99,10 @@ impl Level {
     pub(crate) fn has_room_for(&self, bytes: u64) -> bool {
         self.bytes.free >= bytes && self.leaves(5, bytes)
     }
+}
+
+fn inode_floor(inodes: Space) -> u64 {
+    (inodes.total / DEFAULT_PART).min(INODES_MAX)
 }
 
 /// Returns the capacity of a file system, if it has a real one.
@@ -296,6 +305,21 @@ impl FreeSpace {
 mod tests {
     use super::*;
     use milena_storage::disk::seeded::SeededDisk;
+
+    #[test]
+    fn inodes_are_scarce_before_the_copies_of_deleted_topics_go() {
+        let level = |free| Level {
+            bytes: Space {
+                free: 900,
+                total: 1000,
+            },
+            floor: 50,
+            inodes: Some(Space { free, total: 4000 }),
+        };
+        assert_eq!(level(800).scarce_inodes(), None);
+        assert_eq!(level(799).scarce_inodes(), Some(799));
+        assert!(level(799).has_room_for_copies() && !level(599).has_room_for_copies());
+    }
 
     #[test]
     fn producers_stop_first_and_resume_last() {

@@ -203,19 +203,12 @@ fn directory_problem(broker: BrokerId, directory: &DirectoryStatus) -> Option<Pr
             format!("is full and rejects writes{}", directory.forecast),
             "shorten the retention, delete records or topics, or enlarge the disk; if that frees nothing, delete more, because a segment is freed only when little of it remains; if the disk has more space than milena.disk.free.bytes.min, check its inodes and the broker's log",
         ),
-        DirectoryState::Online => {
-            let is_close = directory.forecast.is_filling
-                || directory.free_bytes / 2 < directory.free_bytes_min;
-            let percent = directory
-                .used_percent()
-                .filter(|it| is_close || *it >= NEARLY_FULL_PERCENT)?;
-            (
-                Severity::Warning,
-                Kind::DiskNearlyFull,
-                format!("is on a disk that is {percent}% full{}", directory.forecast),
-                "enlarge the disk, shorten the retention, move replicas, purge what `milena topics list --deleted` shows, or remove the directories that `milena log-dirs --list-strays` shows",
-            )
-        }
+        DirectoryState::Online => (
+            Severity::Warning,
+            Kind::DiskNearlyFull,
+            shortage(directory)?,
+            "enlarge the disk, shorten the retention, move replicas, purge what `milena topics list --deleted` shows, or remove the directories that `milena log-dirs --list-strays` shows",
+        ),
     };
     let path = shown(&directory.path);
     let message = format!("directory {path} of broker {broker} {state}");
@@ -224,6 +217,23 @@ fn directory_problem(broker: BrokerId, directory: &DirectoryStatus) -> Option<Pr
             .on(broker)
             .about(path),
     )
+}
+
+/// Continues a sentence about a directory that will soon lack space or inodes.
+fn shortage(directory: &DirectoryStatus) -> Option<String> {
+    let is_close =
+        directory.forecast.is_filling || directory.free_bytes / 2 < directory.free_bytes_min;
+    let percent = directory.used_percent();
+    match percent.filter(|percent| is_close || *percent >= NEARLY_FULL_PERCENT) {
+        Some(percent) => Some(format!(
+            "is on a disk that is {percent}% full{}",
+            directory.forecast
+        )),
+        None => Some(format!(
+            "is on a disk with only {} free inodes; each segment needs about four",
+            directory.scarce_inodes?
+        )),
+    }
 }
 
 fn truncation_problem(broker: BrokerId, directory: &DirectoryStatus) -> Option<Problem> {

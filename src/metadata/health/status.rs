@@ -132,6 +132,8 @@ pub struct DirectoryStatus {
     pub free_bytes: u64,
     /// The free space below which it rejects producers.
     pub free_bytes_min: u64,
+    /// The number of free inodes, if few remain.
+    pub scarce_inodes: Option<u64>,
     /// Its directory id, if it is online.
     pub id: Option<String>,
     pub forecast: Forecast,

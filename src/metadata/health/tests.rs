@@ -281,6 +281,8 @@ fn an_unready_broker_and_a_nearly_full_disk_are_problems_while_they_last() {
     assert_eq!(cluster.problems(), ["disk-nearly-full"]);
     cluster.status(3).directories[0].free_bytes = 50;
     assert_eq!(cluster.problems(), [""; 0]);
+    cluster.status(3).directories[0].scarce_inodes = Some(300);
+    assert_eq!(cluster.problems(), ["disk-nearly-full"]);
 }
 
 #[test]

@@ -123,6 +123,7 @@ fn measure(
         total_bytes: level.bytes.total,
         free_bytes: level.bytes.free,
         free_bytes_min: level.floor,
+        scarce_inodes: level.scarce_inodes(),
         forecast: forecast.unwrap_or_default(),
         ..DirectoryStatus::default()
     })
