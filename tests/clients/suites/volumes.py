@@ -17,19 +17,20 @@ from runbook import Site
 MIB = 1 << 20
 # XFS cannot be smaller.
 SIZES = {"ext4": 100 * MIB, "xfs": 300 * MIB}
-OPTIONS = {"ext4": ["-m", "0", "-b", "4096", "-N", "4000"], "xfs": ["-i", "maxpct=1"]}
+OPTIONS = {"ext4": ["-m", "0", "-b", "4096"], "xfs": ["-i", "maxpct=1"]}
 FREE_BYTES = 70 * MIB
+EXT4_INODES = 4000
 # The ioctl with which ext4 and XFS stop all I/O at once, and its flag to write neither data nor their own journal first.
 SHUTDOWN = (0x8004587D, struct.pack("I", 2))
 
 
 @contextlib.contextmanager
-def volume(kind: str, path: pathlib.Path, free_bytes: int = FREE_BYTES) -> Iterator[None]:
+def volume(kind: str, path: pathlib.Path, free_bytes: int = FREE_BYTES, ext4_inodes: int = EXT4_INODES) -> Iterator[None]:
     image = path.with_suffix(".image")
     image.touch()
     os.truncate(image, SIZES[kind] + (free_bytes - FREE_BYTES) * 11 // 10)
     path.mkdir()
-    harness.run(f"mkfs.{kind}", "-q", *OPTIONS[kind], image)
+    harness.run(f"mkfs.{kind}", "-q", *OPTIONS[kind], *(["-N", ext4_inodes] if kind == "ext4" else []), image)
     harness.run("mount", "-o", "loop", image, path)
     try:
         harness.run("fallocate", "-l", shutil.disk_usage(path).free - free_bytes, path / "ballast")

@@ -175,7 +175,9 @@ with contextlib.ExitStack() as resources:
     with check("the health check passes, and no replica is damaged"):
         deployment.milena("cluster health --wait 60")
         for node in deployment.nodes:
-            print(f"{node.name} has {node.anonymous_kib() >> 10} MiB of anonymous memory and {node.open_files()} open files", flush=True)
+            files = len(harness.list_files(log_dir(node), "*/*"))
+            print(f"{node.name} has {node.anonymous_kib() >> 10} MiB of anonymous memory, and {node.open_files()} of {files} files open",
+                  flush=True)
             node.stop()
             has(harness.milena("storage", "verify", log_dir(node)).text, "0 damaged places")
 finish()

@@ -21,6 +21,8 @@ PLAIN = "org.apache.kafka.common.security.plain.PlainLoginModule required"
 USERS = " ".join(f'user_{it}="{PASSWORD}"' for it in ("admin", "shop", "guest"))
 FILE_SYSTEMS = ("ext4", "xfs", "ext4")
 FREE_BYTES = 500 * MIB
+# Each partition starts a segment every minute.
+INODES = 20_000
 WAREHOUSE = "s3://lake"
 SETTINGS = {
     "default.replication.factor": 3, "min.insync.replicas": 2, "log.flush.interval.messages": 1,
@@ -56,7 +58,7 @@ class Deployment:
                      "s3.path-style-access": "true", "client.region": "us-east-1"}
         write_properties(pathlib.Path("lake.properties"), self.lake)
         for node, kind in zip(self.nodes, FILE_SYSTEMS, strict=True):
-            stack.enter_context(volume(kind, node.data_dir, FREE_BYTES))
+            stack.enter_context(volume(kind, node.data_dir, FREE_BYTES, INODES))
             stack.callback(node.kill)
         self.configure(dict(it.split("=", 1) for it in self.store.create_bucket("tier")))
         harness.start(*self.nodes)
