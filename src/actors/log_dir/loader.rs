@@ -125,7 +125,18 @@ impl LogLoader {
         log.bound_open_files(Arc::clone(self.dir.device.open_files()));
         log.bound_producers(self.dir.device.producer_memory());
         log.watch_damage(Arc::clone(self.dir.logs.suspects()) as Arc<_>);
-        let stored = self.stored_offsets(is_known);
+        let mut stored = self.stored_offsets(is_known);
+        if copy
+            .as_ref()
+            .is_some_and(|copy| self.has_false_end(copy, &log))
+        {
+            log::error!(
+                "{}: the offset of its last batch is damaged; the batch is replicated again once another replica leads",
+                self.name
+            );
+            // Truncating that batch loses no record.
+            stored.high_watermark = stored.log_start;
+        }
         let start = stored.log_start..log.log_start_offset();
         let may_have_gaps = is_known && !is_unchanged && (log.segments() > 1 || !start.is_empty());
         Ok(Some(LoadedLog {

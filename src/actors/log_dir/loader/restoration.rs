@@ -70,6 +70,16 @@ impl LogLoader {
         retained::restore(disk, parent, &self.name, self.topic_id)
     }
 
+    /// Whether the log ends beyond its copy although its partition has had no leader since. Only a
+    /// damaged base offset in its last batch can cause that.
+    pub(super) fn has_false_end(&self, state: &CopyState, log: &Log) -> bool {
+        self.is_restoring
+            && self.restored_from == Some(state.copy_epoch)
+            && state.is_complete
+            && log.log_end_offset() > state.contents.end_offset
+            && log.reader().latest_epoch() <= Some(state.copy_epoch)
+    }
+
     /// Whether the log may become the first leader of its restored partition. `state` is the result
     /// of [`Self::take_back_copy`].
     pub(super) fn is_intact_copy(
@@ -81,7 +91,8 @@ impl LogLoader {
             return Ok(false);
         };
         if let Some(state) = state.filter(|state| state.copy_epoch == copy_epoch) {
-            return Ok(state.is_complete && log.log_end_offset() >= state.contents.end_offset);
+            let is_long_enough = log.log_end_offset() >= state.contents.end_offset;
+            return Ok(state.is_complete && is_long_enough && !self.has_false_end(&state, log));
         }
         // The next start would take it for a log whose deletion the broker has missed.
         let topic = (&*self.name.topic, self.topic_id);

@@ -191,6 +191,26 @@ fn a_replica_that_was_damaged_while_it_missed_the_deletion_costs_no_record() {
 }
 
 #[test]
+fn a_copy_whose_last_batch_has_a_damaged_offset_does_not_lead() {
+    Simulation::run(1, async |simulation| {
+        let (mut scenario, client, topic) = cluster(&simulation, &[&[1, 2, 3]]).await;
+        scenario.broker(1).delete_topic("letters").await.unwrap();
+        scenario.pass_seconds(1).await;
+        let copy = directories(scenario.node(1), "-retained").pop().unwrap();
+        let segment = copy.join("00000000000000000000.log");
+        let intact = scenario.node(1).files()[&segment].clone();
+        let last_batch = intact.len() / 10 * 9;
+        scenario.node(1).flip_bit_at(&segment, last_batch + 5, 2);
+        client.undelete(topic).await.unwrap();
+        scenario.wait_for_full_isr("letters").await;
+        assert_filled(&client, topic).await;
+        let log = directories(scenario.node(1), "letters-0").pop().unwrap();
+        let segment = log.join("00000000000000000000.log");
+        assert_eq!(scenario.node(1).files()[&segment], intact);
+    });
+}
+
+#[test]
 fn copies_survive_a_power_loss_of_all_nodes() {
     Simulation::run(1, async |simulation| {
         let (mut scenario, client, topic) = cluster(&simulation, &[&[1, 2, 3]]).await;
