@@ -312,6 +312,7 @@ with check("a backup of stopped nodes is restored"), cluster("backup", COMBINED,
     has(site.type(HOLD, "--lift"), "The hold is lifted")
     has(site.type("Restore", "--topic orders"), "orders:0:100")
     has(site.type("Restore", "--all-groups"), "billing")
+    has(site.type("Restore", "--deleted"), "No deleted topic")
     site.verify()
 
 UNVERIFIED = {"transaction.partition.verification.enable": "false", "transaction.max.timeout.ms": "900000"}
