@@ -41,7 +41,7 @@ pub(super) struct HoldArguments {
     /// Resume them, unless a decision is pending
     #[arg(long)]
     lift: bool,
-    /// Lift the hold although retention, compaction or a mirror then deletes the listed topics' old records
+    /// Lift the hold although retention, compaction or a mirror then deletes the listed topics' old records, and the listed deleted topics expire later
     #[arg(long, requires = "lift")]
     accept_retention: bool,
     /// Lift the hold despite all pending decisions. This can delete records

@@ -52,7 +52,7 @@ pub(crate) fn check_output(written: std::io::Result<()>) {
     }
 }
 
-/// Whether a write has failed, also to a closed pipe. A command that prints without end then stops.
+/// Whether standard output has failed or was closed. Long-running commands then stop.
 pub(crate) fn has_output_ended() -> bool {
     HAS_OUTPUT_ENDED.load(Ordering::Relaxed)
 }

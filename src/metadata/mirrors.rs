@@ -155,7 +155,7 @@ impl Image {
             .filter_map(|(id, origin)| Some((self.topic_by_id(id)?, origin)))
     }
 
-    /// Returns where the own batches of a partition begin, if it has others.
+    /// Returns the epoch at which the log of a mirrored or renamed topic forgets its producers.
     pub fn copy_boundary(&self, id: &TopicId, partition: &PartitionImage) -> Option<CopyBoundary> {
         let mirrored = self.mirror_boundary(partition);
         let is_renamed = self.deleted.renamed().contains(id);

@@ -251,7 +251,7 @@ impl LogDirs {
         let stored = dir.startup.stored(name, id);
         if let Some(earlier) = earlier.as_ref().filter(|_| is_marked || !stored.is_own()) {
             let mut offsets = earlier.offsets();
-            // The log has been in use since if a recovered quorum lacks its restoration.
+            // A recovered quorum can lack a restoration, after which the log start offset has advanced.
             if let Stored::Own(later) = stored {
                 offsets.log_start = offsets.log_start.max(later.log_start);
             }
