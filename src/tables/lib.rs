@@ -9,6 +9,8 @@ mod catalog;
 mod columns;
 mod container;
 mod data_file;
+mod digests;
+mod divergence;
 mod error;
 mod evolution;
 mod lake;

@@ -6,9 +6,9 @@
 use tokio::time::Instant;
 
 use crate::error::{Result, TableError};
-use crate::metadata::Metadata;
 use crate::progress::{Offsets, Position, Progress};
 use crate::resume::{Bounds, bounds, gap};
+use crate::table::Table;
 use crate::worker::{FETCH_BYTES, POLL_TIME, STALL_TIME, Source, Worker};
 use milena_client::{Consumer, IsolationLevel, OffsetSpec};
 use milena_registry::client::Transport;
@@ -39,7 +39,7 @@ impl Reader {
     pub(crate) async fn open<T: Transport>(
         worker: &Worker<T>,
         source: Source,
-        committed: (&Progress, &Metadata),
+        committed: (&Progress, &Table<'_>),
         accept: &dyn Fn(String) -> Result<()>,
     ) -> Result<Reader> {
         let consumer = worker.consumer("none", FETCH_BYTES)?;
@@ -142,14 +142,28 @@ impl Reader {
         self.seek().await.map(|()| Vec::new())
     }
 
-    /// Continues at the nearest offsets that the topic has.
-    pub(crate) async fn skip_gaps(&mut self) -> Result<()> {
-        for (index, (start, end)) in bounds(&self.consumer, &self.source.partitions).await? {
-            let clamp = |position: &mut Position| {
-                *position = Position::at(position.next_offset.min(end).max(start))
-            };
-            self.read.partitions.entry(index).and_modify(clamp);
+    /// Continues at the first records that the table lacks. It must have all that have been read.
+    pub(crate) async fn skip_gaps<T: Transport>(
+        &mut self,
+        worker: &Worker<T>,
+        table: &Table<'_>,
+    ) -> Result<()> {
+        let bounds = bounds(&self.consumer, &self.source.partitions).await?;
+        let last_rows = worker
+            .compare_last_rows(&self.source, &bounds, &self.read)
+            .await?;
+        let mut interrupted = Vec::new();
+        for (index, position) in &mut self.read.partitions {
+            // The source may have rejected only the epoch.
+            position.leader_epoch = LeaderEpoch::NONE.0;
+            let is_inside = |ends: &_| gap(*index, position.next_offset, *ends).is_none();
+            if last_rows.get(index) != Some(&true) || !bounds.get(index).is_some_and(is_inside) {
+                interrupted.push(*index);
+            }
         }
+        worker
+            .pass_gaps(&self.source, &bounds, (&mut self.read, table), &interrupted)
+            .await?;
         self.seek().await
     }
 

@@ -6,9 +6,11 @@ use std::collections::BTreeMap;
 
 use tokio::time::Instant;
 
+use crate::digests::Windows;
 use crate::error::{Result, TableError};
 use crate::metadata::Metadata;
 use crate::progress::{Position, Progress, fingerprint, history};
+use crate::table::Table;
 use crate::worker::{POLL_TIME, STALL_TIME, Source, Worker, stalled};
 use milena_client::Consumer;
 use milena_registry::client::Transport;
@@ -54,7 +56,7 @@ impl<T: Transport> Worker<T> {
         &self,
         source: &Source,
         bounds: &Bounds,
-        (committed, metadata): (&Progress, &Metadata),
+        (committed, table): (&Progress, &Table<'_>),
         accept: &dyn Fn(String) -> Result<()>,
     ) -> Result<Progress> {
         let is_new = committed.partitions.is_empty();
@@ -68,7 +70,9 @@ impl<T: Transport> Worker<T> {
         let is_copy = !is_same
             && has_partitions
             && (last_rows.values().any(|is_equal| *is_equal)
-                || self.has_earlier_rows(source, bounds, metadata).await?);
+                || self
+                    .has_earlier_rows(source, bounds, table.metadata())
+                    .await?);
         let continues = !is_new && (is_same || is_copy);
         if continues && !has_partitions {
             return Err(TableError::Unavailable(
@@ -83,6 +87,7 @@ impl<T: Transport> Worker<T> {
             ))?;
         }
         let mut partitions = BTreeMap::new();
+        let mut interrupted = Vec::new();
         for (index, (start, end)) in bounds {
             let mut position = Position::at(*start);
             if continues {
@@ -99,14 +104,44 @@ impl<T: Transport> Worker<T> {
             let replaced = replaced.map(|(offset, _)| format!("partition {index} was truncated: it has another record at offset {offset} than the table, or one after it that the table lacks"));
             if let Some(gap) = gap(*index, position.next_offset, (*start, *end)).or(replaced) {
                 accept(gap)?;
-                position = Position::at(position.next_offset.min(*end).max(*start));
+                interrupted.push(*index);
             }
             partitions.insert(*index, position);
         }
-        Ok(Progress {
+        let mut progress = Progress {
             source: source.ids.clone(),
             partitions,
-        })
+        };
+        self.pass_gaps(source, bounds, (&mut progress, table), &interrupted)
+            .await?;
+        Ok(progress)
+    }
+
+    /// Moves the `interrupted` partitions to the first of their records that the table lacks.
+    pub(crate) async fn pass_gaps(
+        &self,
+        source: &Source,
+        bounds: &Bounds,
+        (progress, table): (&mut Progress, &Table<'_>),
+        interrupted: &[i32],
+    ) -> Result<()> {
+        let Some(name) = source.partitions.first() else {
+            return Ok(());
+        };
+        let mut suspects = Windows::new();
+        for index in interrupted {
+            if let Some(((start, end), position)) =
+                bounds.get(index).zip(progress.partitions.get(index))
+            {
+                let next = position.next_offset.min(*end).max(*start);
+                suspects.insert((*index).into(), *start..next);
+            }
+        }
+        let search = Box::pin(self.first_uncopied(&name.topic, table, suspects));
+        for (index, offset) in search.await? {
+            progress.partitions.insert(index, Position::at(offset));
+        }
+        Ok(())
     }
 
     /// Whether the topic has a last row of an earlier snapshot, as a mirror that was behind does.

@@ -57,7 +57,7 @@ impl<'a, T: Transport> Session<'a, T> {
             report(Event::Skipped(&gap));
             Ok(())
         };
-        let reader = Reader::open(worker, source, (&committed, table.metadata()), &accept).await?;
+        let reader = Reader::open(worker, source, (&committed, &table), &accept).await?;
         let metadata = table.metadata();
         let committed_at = metadata
             .current()
@@ -148,7 +148,8 @@ impl<'a, T: Transport> Session<'a, T> {
             }
             Rejection::Deleted(gap) | Rejection::Truncated(gap) if self.options.skips_gaps => {
                 (self.report)(Event::Skipped(&gap));
-                self.reader.skip_gaps().await
+                self.commit().await?;
+                self.reader.skip_gaps(self.worker, &self.table).await
             }
             // The buffer has the only copy of its records.
             Rejection::Deleted(gap) => self.commit().await.and(Err(TableError::Gap(gap))),

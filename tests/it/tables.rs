@@ -106,6 +106,24 @@ fn a_copy_that_lacks_the_newest_rows_counts_as_truncated() {
 }
 
 #[test]
+fn the_records_that_have_replaced_lost_ones_reach_the_table() {
+    let site = Site::new(&[]);
+    site.produce("t", &"kept\n".repeat(500));
+    site.run(SYNC).expect(0, &[]);
+    let copied = site.run("consume t -e --output json").expect(0, &[]).stdout;
+    site.produce("t", &"lost\n".repeat(400));
+    site.run(SYNC).expect(0, &[]);
+    site.run("topics delete t --yes").expect(0, &[]);
+    site.broker.topic("t", 1);
+    site.workspace.write("copied", copied);
+    site.run("produce t copied --input json").expect(0, &[]);
+    site.produce("t", &"new\n".repeat(450));
+    site.run(&format!("{SYNC} --skip-gaps"))
+        .expect(0, &["partition 0 was truncated", "committed 450 rows"]);
+    site.run(SYNC).expect(0, &[]).without("committed");
+}
+
+#[test]
 fn a_warehouse_keeps_its_file_scheme_and_opens_without_it() {
     let site = Site::new(&[]);
     site.produce("t", "a\n");

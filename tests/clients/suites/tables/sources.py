@@ -101,7 +101,7 @@ def run() -> None:
         has(sync(node, status=1), "it has another record at offset 209", "--skip-gaps")
         has(milena(node, "tables", "verify", "moving", *LAKE, status=1), "200 equal, 10 different")
         has(sync(node, "--skip-gaps"), "warning: moving: partition 0 was truncated")
-        equal(values(), [*range(210), *range(310, 320)])
+        equal(values(), [*range(210), *range(300, 320)])
 
     with check("a running worker reports the gap that it skips, and a source that returns from a backup"):
         node.stop()
@@ -131,6 +131,7 @@ def run() -> None:
         wait_until("the worker continues", lambda: values()[-1] == 519)
         has(worker.output(), "truncat")
         equal(len(values()), len(set(values())), "the number of rows")
+        equal(values()[-20:], list(range(500, 520)))
         worker.stop()
 
     with check("a running worker notices a restored source that has grown past its position in the same leader epoch"):

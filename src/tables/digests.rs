@@ -1,0 +1,238 @@
+//! Reduces the rows of a table and the records of its topic to digests of their values, which can be
+//! compared a window of offsets at a time.
+
+use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::ops::Range;
+
+use tokio::time::Instant;
+
+use crate::columns::{Batch, Column, Layout, Leaf};
+use crate::data_file::DataFileReader;
+use crate::error::{Result, TableError};
+use crate::mapping::Mapping;
+use crate::schema::Primitive;
+use crate::table::{Table, own_id};
+use crate::worker::{POLL_TIME, STALL_TIME, Worker, stalled};
+use milena_client::Consumer;
+use milena_registry::client::Transport;
+use milena_registry::typed::Shape;
+use milena_wire::model::{Offset, TopicPartition};
+
+/// The number of rows that are compared at a time.
+const WINDOW: i64 = 1 << 20;
+
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Row {
+    /// The partition and the offset.
+    pub place: (i64, i64),
+    pub digest: u64,
+}
+
+/// Adds up the columns of some rows.
+struct Digester {
+    partition: Option<i32>,
+    offset: Option<i32>,
+    error: Option<i32>,
+}
+
+impl Digester {
+    fn new(layout: &Layout) -> Digester {
+        let id = |name, shape| own_id(&layout.fields, name, shape);
+        Digester {
+            partition: id("partition", Shape::Int),
+            offset: id("offset", Shape::Long),
+            error: id("error", Shape::String),
+        }
+    }
+
+    /// Adds a chunk of a column to its rows, and returns their number.
+    fn add(&self, leaf: &Leaf, column: &Column, rows: &mut [Row]) -> usize {
+        let mut count = 0;
+        let mut first_level = 0;
+        let mut values = 0..;
+        for (level, definition) in column.definitions.iter().enumerate() {
+            if column
+                .repetitions
+                .get(level)
+                .is_none_or(|repetition| *repetition == 0)
+            {
+                count += 1;
+                first_level = level;
+            }
+            let Some((row, index)) = rows
+                .get_mut(count.max(1) - 1)
+                .filter(|_| *definition == leaf.defined)
+                .and_then(|row| Some((row, values.next()?)))
+            else {
+                continue;
+            };
+            let mut hasher = DefaultHasher::new();
+            (leaf.id, level - first_level).hash(&mut hasher);
+            let number = column.numbers[index];
+            let is_float = matches!(leaf.primitive, Primitive::Float | Primitive::Double);
+            if leaf.primitive.is_bytes() {
+                column.bytes[column.range(index)].hash(&mut hasher);
+            } else if !(is_float && f64::from_bits(number.cast_unsigned()).is_nan()) {
+                number.hash(&mut hasher);
+            }
+            match Some(leaf.id) {
+                id if id == self.partition => row.place.0 = number,
+                id if id == self.offset => row.place.1 = number,
+                // Its wording can change between releases.
+                id if id == self.error => {}
+                _ => row.digest = row.digest.wrapping_add(hasher.finish()),
+            }
+        }
+        count
+    }
+}
+
+/// A range of offsets for each partition.
+pub(crate) type Windows = BTreeMap<i64, Range<i64>>;
+
+/// Returns the most offsets that the window of each of these partitions may have.
+pub(crate) fn width_max(partitions: &Windows, mappings: &[Mapping]) -> i64 {
+    (WINDOW / (partitions.len() * mappings.len()).max(1) as i64).max(1)
+}
+
+/// Returns those of the sorted rows that have this place.
+pub(crate) fn at(rows: &[Row], place: (i64, i64)) -> &[Row] {
+    &rows[rows.partition_point(|row| row.place < place)
+        ..rows.partition_point(|row| row.place <= place)]
+}
+
+impl<T: Transport> Worker<T> {
+    /// Returns a row for each record in the windows with each mapping.
+    pub(crate) async fn topic_rows(
+        &self,
+        consumer: &Consumer,
+        (topic, mappings): (&str, &[Mapping]),
+        layout: &Layout,
+        windows: &Windows,
+    ) -> Result<Vec<Row>> {
+        let mut pending = BTreeMap::from_iter(
+            windows
+                .iter()
+                .map(|(index, window)| (TopicPartition::new(topic, *index as i32), window)),
+        );
+        consumer.assign(pending.keys().cloned()).await?;
+        consumer
+            .resume(&Vec::from_iter(pending.keys().cloned()))
+            .await?;
+        for (partition, window) in &pending {
+            consumer.seek(partition, Offset(window.start)).await?;
+        }
+        let digester = Digester::new(layout);
+        let builders = mappings
+            .iter()
+            .map(|mapping| mapping.builder(&self.decoder));
+        let mut builders = builders.collect::<Result<Vec<_>>>()?;
+        let mut rows = Vec::new();
+        let mut deadline = Instant::now() + STALL_TIME;
+        while !pending.is_empty() {
+            let mut batch = Batch::new(layout);
+            for record in consumer.poll(POLL_TIME).await? {
+                deadline = Instant::now() + STALL_TIME;
+                let is_inside = windows[&record.partition.into()].contains(&record.offset.0);
+                for builder in builders.iter_mut().filter(|_| is_inside) {
+                    match builder.build(&record, layout.leaves.len()).await {
+                        // A worker has then used a raw mapping for this record.
+                        Err(TableError::Schema(_))
+                            if mappings.iter().any(|mapping| mapping.is_raw) =>
+                        {
+                            continue;
+                        }
+                        result => result?,
+                    }
+                    match builder.bind(layout) {
+                        Some((binding, tape, start)) => batch.append(layout, binding, tape, start),
+                        None => rows.push(Row {
+                            place: (record.partition.into(), record.offset.0),
+                            ..Row::default()
+                        }),
+                    }
+                }
+            }
+            let start = rows.len();
+            rows.resize(start + batch.rows as usize, Row::default());
+            for (leaf, column) in layout.leaves.iter().zip(&batch.columns) {
+                digester.add(leaf, column, &mut rows[start..]);
+            }
+            for (partition, (offset, _)) in consumer.positions().await? {
+                if pending
+                    .get(&partition)
+                    .is_some_and(|window| offset.0 >= window.end)
+                {
+                    pending.remove(&partition);
+                    consumer.pause(&[partition]).await?;
+                }
+            }
+            if Instant::now() > deadline {
+                return Err(stalled());
+            }
+        }
+        rows.sort_unstable_by_key(|row| row.place);
+        Ok(rows)
+    }
+}
+
+/// Returns the rows in the windows. Without windows, visits the place of every row instead. Rows
+/// that another engine has marked as deleted are included.
+pub(crate) async fn table_rows(
+    table: &Table<'_>,
+    windows: Option<&Windows>,
+    visit: &mut dyn FnMut(&Row),
+) -> Result<Vec<Row>> {
+    let digester = Digester::new(&table.layout);
+    let mut found = Vec::new();
+    for manifest in table.draft().await?.manifests {
+        if manifest.content != 0 {
+            continue;
+        }
+        let mut urls = Vec::new();
+        let select = |entry: crate::manifest::Entry| {
+            let (low, high) = digester
+                .offset
+                .and_then(|id| entry.data_file.bounds(id))
+                .unwrap_or((i64::MIN, i64::MAX));
+            if windows.is_none_or(|windows| {
+                windows
+                    .values()
+                    .any(|window| low < window.end && high >= window.start)
+            }) {
+                urls.push(entry.data_file.file_path);
+            }
+        };
+        table.read_manifest(&manifest, select).await?;
+        for url in urls {
+            let file = DataFileReader::new(&url, table.lake.warehouse.get(&url).await?)?;
+            let mut rows = vec![
+                Row {
+                    place: (-1, -1),
+                    ..Row::default()
+                };
+                file.rows() as usize
+            ];
+            let is_needed = |leaf: &&Leaf| {
+                windows.is_some() || [digester.partition, digester.offset].contains(&Some(leaf.id))
+            };
+            for leaf in table.layout.leaves.iter().filter(is_needed) {
+                let mut done = 0;
+                file.read_column(leaf, &mut |chunk| {
+                    done += digester.add(leaf, &chunk, rows.get_mut(done..).unwrap_or_default());
+                    Ok(())
+                })?;
+            }
+            rows.iter().for_each(&mut *visit);
+            let is_inside = |row: &Row| {
+                windows
+                    .and_then(|windows| windows.get(&row.place.0))
+                    .is_some_and(|window| window.contains(&row.place.1))
+            };
+            found.extend(rows.into_iter().filter(is_inside));
+        }
+    }
+    found.sort_unstable_by_key(|row| row.place);
+    Ok(found)
+}
