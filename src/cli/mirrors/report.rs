@@ -159,7 +159,8 @@ pub(super) fn failures(mirror: &MirrorStatus) -> Vec<String> {
 
 /// Returns the lines about what an inventory copies, and what it excludes on request.
 pub(super) fn accounted_for(inventory: &Inventory) -> impl Iterator<Item = String> {
-    let copied = (!inventory.entries.is_empty()).then(|| format!("copied: {}", inventory.copied()));
+    let copied =
+        (!inventory.entries.is_empty()).then(|| format!("included: {}", inventory.copied()));
     let excluded = inventory.with_fate(Fate::Excluded);
     copied.into_iter().chain(excluded.map(ToString::to_string))
 }

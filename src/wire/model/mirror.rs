@@ -225,7 +225,7 @@ pub enum Failure {
     )]
     TombstonesMissed { log_end: Offset },
     #[error(
-        "the source's topic was deleted or recreated; --stop keeps the copy, and deleting the topic here mirrors the new one"
+        "the source's topic was deleted or recreated; --stop keeps the copy, deleting the topic here mirrors the new one, and --resume continues if the original has been restored"
     )]
     TopicReplaced,
 }

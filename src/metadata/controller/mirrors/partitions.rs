@@ -66,7 +66,11 @@ fn remedy(failure: Failure, partition: &PartitionImage) -> Result<Realignment, &
         Failure::RecordsDeleted { source_start, .. } => Realignment::SkipTo(source_start),
         Failure::Diverged { offset, .. } => Realignment::TruncateTo(offset),
         Failure::TombstonesMissed { .. } => RESTART,
-        Failure::TopicReplaced => return Err("the source's topic is another one"),
+        Failure::TopicReplaced => {
+            return Err(
+                "the source has replaced its topic. If the original has been restored there, use --resume",
+            );
+        }
     };
     match (realignment, partition.remote()) {
         (Realignment::TruncateTo(offset), Some(remote)) if offset < remote.resume_offset() => {

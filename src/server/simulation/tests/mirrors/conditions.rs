@@ -9,6 +9,7 @@ use super::producers::Producer;
 use super::site::{MIRROR, Pair, Site, retry};
 use crate::simulation::Simulation;
 use milena_client::{NewPartitions, NewTopic};
+use milena_wire::model::deleted_topics::Undeletion;
 use milena_wire::model::mirror::{Action, Failure, MirrorStatus, Operation, PartitionState};
 use milena_wire::model::{ErrorCode, Offset, TopicPartition};
 
@@ -161,6 +162,31 @@ fn a_truncated_source_destroys_no_record_until_the_operator_recovers() {
             (verdict.records, verdict.differences, verdict.unknown),
             (7, vec![], vec![])
         );
+    });
+}
+
+#[test]
+fn a_failed_mirror_resumes_once_its_source_has_restored_the_original_topic() {
+    with_mirror(NewTopic::new(PLAIN), async |pair, _| {
+        let admin = &pair.old.admin;
+        let id = pair.old.topic_id(PLAIN).await;
+        admin.delete_topics(vec![PLAIN.to_owned()]).await.unwrap();
+        pair.old.create(NewTopic::new(PLAIN)).await;
+        wait_for_failure(&pair).await;
+        admin.delete_topics(vec![PLAIN.to_owned()]).await.unwrap();
+        pass(&pair, 2).await;
+        let undeletion = Undeletion {
+            validate_only: false,
+            id,
+            name: PLAIN.to_owned(),
+            configs: Vec::new(),
+        };
+        admin.undelete_topic(undeletion).await.unwrap();
+        pass(&pair, 10).await;
+        let mut producer = Producer::start(&pair.old, 1, false).await;
+        producer.write_round(&[FIRST; 2], true).await.unwrap();
+        pair.apply(Action::Resume).await;
+        wait_for_end(&pair, 5).await;
     });
 }
 
