@@ -8,6 +8,7 @@ use serde_json::json;
 use super::balance::{self, RebalanceArguments};
 use super::session::{self, Done, Session, SessionArguments};
 use super::table::Table;
+use super::topics::deleted::warn_of_last_copies;
 use super::{terminal, warn};
 use milena_wire::model::BrokerId;
 use milena_wire::model::health::NodeVersions;
@@ -100,7 +101,8 @@ pub(super) fn run(arguments: &BrokersArguments) -> ExitCode {
                 allow_fewer_racks,
                 ref rebalance,
             }) => {
-                let brokers = id.iter().copied().map(BrokerId).collect();
+                let brokers = Vec::from_iter(id.iter().copied().map(BrokerId));
+                warn_of_last_copies(session, &brokers).await;
                 let goal = Goal::Decommission {
                     brokers,
                     allow_fewer_racks,

@@ -27,7 +27,7 @@ use milena_tables::{Event, Lake, Mapping, Outside, SyncOptions, TableError, Verd
 use milena_tier::Blocking;
 use milena_toolkit::time::parse_duration;
 
-/// How often a pattern is matched again.
+/// How often a pattern is matched again, and a stopped table is tried again.
 const DISCOVERY_INTERVAL: Duration = Duration::from_secs(10);
 const COMMIT_INTERVAL_MAX: Duration = Duration::from_secs(3600);
 
@@ -216,7 +216,9 @@ async fn sync(session: &Session, arguments: &SyncArguments) -> Done {
     let mut discovery = Box::pin(discover());
     while !running.is_empty() {
         tokio::select! {
-            _ = running.next() => {}
+            Some(topic) = running.next() => {
+                known.remove(&topic);
+            }
             // The first signal lets each table commit, and the second does not.
             (_, status) = signals.next() => if run.stop_status.replace(Some(status)).is_some() {
                 return Err(Failure::stopped(status));
@@ -236,7 +238,8 @@ async fn sync(session: &Session, arguments: &SyncArguments) -> Done {
 }
 
 impl Run<'_> {
-    async fn sync(&self, topic: String) {
+    /// Returns the topic once its table has stopped.
+    async fn sync(&self, topic: String) -> String {
         let is_announced = Cell::new(false);
         let report = |event: Event<'_>| match event {
             Event::Opened { location, .. } if !is_announced.replace(true) => {
@@ -283,6 +286,7 @@ impl Run<'_> {
             self.session
                 .failed(&topic, &ClientError::Invalid(with_remedy(&error)));
         }
+        topic
     }
 
     fn note(&self, message: &str) {

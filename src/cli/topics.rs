@@ -1,6 +1,6 @@
 //! `milena topics`, the equivalent of `kafka-topics.sh`.
 
-mod deleted;
+pub(super) mod deleted;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;

@@ -3,12 +3,13 @@
 //! Invariant: the copies of a broker that has not responded count as unknown, never as missing or
 //! intact.
 
+use std::collections::BTreeSet;
 use std::fmt::Display;
 
-use milena_wire::model::Timestamp;
 use milena_wire::model::deleted_topics::{
     DeletedPartition, DeletedTopic, DeletedTopics, ReplicaCopy,
 };
+use milena_wire::model::{BrokerId, Timestamp};
 
 /// The most partitions or transactions that a message names.
 const NAMED_MAX: usize = 10;
@@ -110,6 +111,27 @@ pub fn intact_copies(topic: &DeletedTopic) -> Option<usize> {
         .filter(|_| unknown.is_empty() || !lost.is_empty())
 }
 
+/// Whether only these brokers are known to have an intact copy of some partition.
+pub fn depends_on(topic: &DeletedTopic, brokers: &[BrokerId]) -> bool {
+    topic.partitions.iter().any(|partition| {
+        usable(partition).next().is_some()
+            && usable(partition).all(|copy| brokers.contains(&copy.broker))
+    })
+}
+
+/// Returns the brokers that have lost their copy of a partition which another broker still has.
+fn must_replicate(topic: &DeletedTopic) -> Vec<BrokerId> {
+    let mut brokers = BTreeSet::new();
+    for partition in &topic.partitions {
+        let holders = Vec::from_iter(usable(partition).map(|copy| copy.broker));
+        let has_lost = |id: &&BrokerId| topic.reported_by.contains(id) && !holders.contains(id);
+        if !holders.is_empty() {
+            brokers.extend(partition.in_sync.iter().filter(has_lost));
+        }
+    }
+    Vec::from_iter(brokers)
+}
+
 /// Summarizes how many intact copies the partitions have.
 pub fn describe_copies(topic: &DeletedTopic) -> String {
     let total = topic.partitions.len();
@@ -153,6 +175,16 @@ pub fn concerns(
             format!(
                 "partitions {} stay offline until a broker with an intact copy is back",
                 listed(&unknown)
+            ),
+        );
+    }
+    let replicating = must_replicate(topic);
+    if !replicating.is_empty() {
+        add(
+            false,
+            format!(
+                "brokers {} have lost copies, possibly for lack of space, and will replicate those partitions again; check their free space",
+                listed(&replicating)
             ),
         );
     }
@@ -234,8 +266,8 @@ fn expiring(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use milena_wire::model::Offset;
     use milena_wire::model::deleted_topics::CopyContents;
-    use milena_wire::model::{BrokerId, Offset};
 
     /// The list of a broker, for a partition that brokers 1 and 2 had in sync.
     fn list(broker: i32, is_intact: Option<bool>) -> DeletedTopics {
@@ -296,6 +328,18 @@ mod tests {
         assert_eq!(describe_copies(whole), "2");
         assert_eq!((size_bytes(whole), disk_bytes(whole)), (Some(100), 300));
         assert_eq!(size_bytes(&merge(vec![list(1, None)])[0]), None);
+    }
+
+    #[test]
+    fn a_lost_copy_is_a_concern_and_makes_the_other_one_indispensable() {
+        let whole = &merge(vec![list(1, Some(true)), list(2, Some(true))])[0];
+        assert!(severities(whole, &[], 0).is_empty());
+        assert!(!depends_on(whole, &[BrokerId(1)]));
+        let partial = &merge(vec![list(1, Some(true)), list(2, None)])[0];
+        let concerns = concerns(partial, &[], Timestamp(0));
+        assert!(!concerns[0].is_severe && concerns[0].message.starts_with("brokers 2 have lost"));
+        assert!(depends_on(partial, &[BrokerId(1)]));
+        assert!(!depends_on(partial, &[BrokerId(2)]));
     }
 
     #[test]

@@ -75,6 +75,8 @@ pub(crate) struct Session {
     pub reader: PartitionReader,
     pub admin: Admin,
     created: Instant,
+    /// Whether its producer may have connected while no topic was restored under another name.
+    may_use_ids: bool,
     used: Cell<Instant>,
     topics: RefCell<HashSet<TopicId>>,
     /// The permit that its waiting fetches share.
@@ -110,6 +112,7 @@ impl Session {
                 .partition_reader(parts.memory.reads.bytes_max, parts.decompressed_bytes_max)?,
             admin: client.admin()?,
             created: Instant::now(),
+            may_use_ids: !parts.has_renamed_topics(),
             used: Cell::new(Instant::now()),
             topics: RefCell::default(),
             waiting: RefCell::default(),
@@ -169,6 +172,10 @@ pub(crate) fn check_throttle(time: Duration) -> Result<()> {
 }
 
 impl Parts {
+    fn has_renamed_topics(&self) -> bool {
+        !self.image.load().deleted.renamed().is_empty()
+    }
+
     /// Returns the limit of a Produce request, which leaves room for its framing.
     pub(crate) fn produce_bytes_max(&self) -> usize {
         (2 * self.memory.body_bytes_max).min(self.request_bytes_max.saturating_sub(4 << 10))
@@ -209,7 +216,11 @@ impl Api {
             sessions, parts, ..
         } = self;
         let key = Key(caller.clone());
-        if let Some(session) = sessions.all.borrow().get(&key) {
+        // A broker closes a connection that uses the id of a renamed topic, which would leave the
+        // outcome of that write unknown.
+        if let Some(session) = sessions.all.borrow().get(&key)
+            && !(session.may_use_ids && parts.has_renamed_topics())
+        {
             session.used.set(Instant::now());
             return Ok(Rc::clone(session));
         }

@@ -16,15 +16,16 @@ use crate::session::{Done, Failure, Session};
 use crate::table::{NOTHING, Table, bytes};
 use crate::terminal::{confirm, is_interactive};
 use milena_client::deleted_topics::{
-    concerns, describe_copies, disk_bytes, intact_copies, is_lost, size_bytes, tiered_bytes,
+    concerns, depends_on, describe_copies, disk_bytes, intact_copies, is_lost, size_bytes,
+    tiered_bytes,
 };
 use milena_client::{ClientError, TopicDescription};
 use milena_config::nearest;
 use milena_wire::CollectTree as _;
 use milena_wire::model::deleted_topics::{DeletedTopic, LEVEL, Undeletion};
-use milena_wire::model::{Timestamp, TopicId, validate_topic_name};
+use milena_wire::model::{BrokerId, Timestamp, TopicId, validate_topic_name};
 
-/// How long a deletion waits for the list from which it learns how to undo it.
+/// How long a command waits for the list of deleted topics, if it needs that only for a hint.
 const HINT_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a restoration waits without a further partition getting a leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(20);
@@ -77,6 +78,19 @@ pub(super) async fn report_deletion(
         session.note(&format!(
             "Deleted topic {name}. To undo that{until}, run: milena topics undelete {choice}"
         ));
+    }
+}
+
+/// Warns of the deleted topics that could not be restored without these brokers.
+pub(crate) async fn warn_of_last_copies(session: &Session, brokers: &[BrokerId]) {
+    let retained = timeout(HINT_TIMEOUT, session.admin.list_deleted_topics(None)).await;
+    for topic in retained.into_iter().flatten().flatten() {
+        if depends_on(&topic, brokers) {
+            crate::warn(&format!(
+                "no remaining broker is known to have an intact copy of the deleted topic {}; to keep its records, first run: milena topics undelete --topic-id {}",
+                topic.name, topic.id
+            ));
+        }
     }
 }
 

@@ -12,7 +12,7 @@ from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Producer, To
 
 import harness
 from checks import check, equal, finish, has, true
-from harness import list_files, start, wait_until
+from harness import DIRECT, free_port, list_files, start, wait_until
 from programs import JAVA
 from runbook import Site
 
@@ -279,6 +279,44 @@ with cluster("single", SINGLE, ALONE) as site:
         site.shell("milena configs --alter --broker-defaults --add-config milena.deleted.partitions.max=5")
         site.shell("for topic in final a b c; do milena topics delete $topic; done")
         equal([topic["topic"] for topic in deleted(site)], ["c", "b"], "the list of deleted topics")
+
+API = f"127.0.0.1:{free_port()}"
+with cluster("neighbours", SINGLE, {**ALONE, "num.partitions": "1", "milena.http.api.enable": "true",
+                                    "milena.http.api.listener": API}) as site:
+    def post(value: str) -> None:
+        DIRECT.open(f"http://{API}/topics/hooks/raw", value.encode(), timeout=60).close()
+
+    site.wait_for("milena cluster health", "healthy")
+    post("old")
+    site.shell("milena topics create other")
+    worker = harness.Process("the tables", pathlib.Path("tables.log"))
+    worker.launch([harness.milena_binary(), "tables", "sync", "hooks", "other", "--warehouse", "lake", "--commit-interval", "100ms",
+                   "--bootstrap-server", brokers(site)])
+    wait_until("the table has the record", lambda: "hooks: committed 1 row" in worker.output())
+
+    with check("the first HTTP write after the manual's steps succeeds"):
+        site.shell("milena topics delete hooks")
+        for value in ("first interim", "second interim"):
+            post(value)
+        wait_until("the table stops", lambda: "add --skip-gaps" in worker.output())
+        site.shell("milena topics delete hooks")
+        new, old = (topic["topicId"] for topic in deleted(site))
+        site.shell(f"milena topics undelete --topic-id {old} && milena topics undelete --topic-id {new} --as interim")
+        post("new")
+        equal(site.shell("milena consume hooks --until-end").split()[:2], ["old", "new"])
+
+    with check("a table that the interim topic has stopped continues with the original"):
+        wait_until("the table has the next record", lambda: worker.output().count("hooks: committed 1 row") == 2)
+        worker.kill()
+
+with check("a decommission warns of the last copy of a deleted topic"), cluster("leaving", SINGLE + ["broker"], ALONE) as site:
+    staying, leaving = (node.number for node in site.nodes)
+    site.shell(f"milena topics create lone --replica-assignment {leaving}")
+    site.shell(f"milena topics create shared --replica-assignment {staying}:{leaving}")
+    site.shell("for topic in lone shared; do echo record | milena produce $topic && milena topics delete $topic; done")
+    plan = site.shell(f"milena brokers decommission --id {leaving}")
+    has(plan, "intact copy of the deleted topic lone")
+    true("shared" not in plan, f"the plan names a topic that has another copy: {plan}")
 
 with check("a restoration exposes no records, and each step is audited"), \
         cluster("logins", SINGLE, {**ALONE, "milena.audit.file": str(pathlib.Path("audit.log").absolute())}, logins=True) as site:
