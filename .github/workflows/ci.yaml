@@ -138,6 +138,6 @@ jobs:
           "$(brew --prefix)/bin/bash" scenarios.sh record_is_kept
       - name: Test the wheel
         run: |
-          pip install confluent-kafka==2.16.2 pytest==9.2.0 target/packages/milena-*-macosx_*.whl
+          pip install confluent-kafka==2.17.0 pytest==9.2.0 target/packages/milena-*-macosx_*.whl
           cp -r python/tests "$RUNNER_TEMP/tests"
           cd "$RUNNER_TEMP" && pytest -q tests

@@ -18,8 +18,8 @@ SUITES_DIR = HERE / "suites"
 # Every suite can import the other suites' modules and the harness.
 PYTHONPATH = f"{SUITES_DIR}:{HERE}"
 
-PYTHON_PACKAGES = ["confluent-kafka==2.16.2", "kafka-python==3.0.13", "aiokafka==0.15.0", "lz4==4.4.5", "python-snappy==0.7.3",
-                   "zstandard==0.26.0", "cramjam==2.15.1"]
+PYTHON_PACKAGES = ["confluent-kafka==2.17.0", "kafka-python==3.0.13", "aiokafka==0.15.0", "lz4==4.4.5", "python-snappy==0.7.3",
+                   "zstandard==0.26.0", "cramjam==2.16.0"]
 TABLE_PACKAGES = [PYTHON_PACKAGES[0], "pyiceberg[pyarrow]==0.12.0", "fastavro==1.16.0", "grpcio-tools==1.86.1", "pytz==2026.6",
                   *(f"{name}==2.0.0" for name in ("duckdb", "duckdb-extensions", "duckdb-extension-avro", "duckdb-extension-httpfs",
                                                   "duckdb-extension-iceberg"))]
@@ -280,7 +280,7 @@ def kafkajs():
 
 
 def python_with_serializers() -> str:
-    return python("registry-python", ["confluent-kafka[avro,json,protobuf]==2.16.2", "grpcio-tools==1.86.1"])
+    return python("registry-python", ["confluent-kafka[avro,json,protobuf]==2.17.0", "grpcio-tools==1.86.1"])
 
 
 def mirrors() -> tuple[list[str], dict[str, str]]:
