@@ -52,7 +52,9 @@ def http(broker: str, port_offset: int, path: str, form: dict[str, str] | None =
     request = urllib.request.Request(origin + path, body, {"Origin": origin})
     try:
         with DIRECT.open(request, timeout=30) as response:
-            return response.status, response.read().decode()
+            # The console links to the raw bytes of records.
+            is_binary = response.headers.get_content_type() == "application/octet-stream"
+            return response.status, response.read().decode("latin-1" if is_binary else "utf-8")
     except urllib.error.HTTPError as error:
         return error.code, error.read().decode()
     except OSError as error:
