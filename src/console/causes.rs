@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::format;
 use crate::host::{Impairment, TopicSummary};
@@ -111,7 +111,7 @@ impl Finding {
         Finding::new(tone, text, links.collect())
     }
 
-    fn render(&self) -> Markup {
+    fn render(&self) -> Html {
         html! {
             (shown(format::sentence(&self.text)).up_to(SENTENCE_CHARS_MAX))
             @for (index, (label, target)) in self.links.iter().take(EXAMPLES_MAX).enumerate() {
@@ -161,7 +161,7 @@ impl Cause {
     }
 
     /// Renders an item of a `ul.problems`.
-    pub(crate) fn render(&self) -> Markup {
+    pub(crate) fn render(&self) -> Html {
         let label = match self.tone() {
             Tone::Bad => "Critical",
             Tone::Warn => "Warning",

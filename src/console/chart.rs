@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::format;
 use crate::history::{ClusterHistory, HISTORY_MS, Series};
@@ -13,7 +13,7 @@ const HEIGHT: f64 = 100.0;
 /// The number of columns that show their values on hover.
 const TOOLTIPS: usize = 60;
 
-pub(crate) fn throughput(series: &Series<2>, now: Timestamp) -> Markup {
+pub(crate) fn throughput(series: &Series<2>, now: Timestamp) -> Html {
     chart(
         "Throughput",
         ["In", "Out"],
@@ -25,7 +25,7 @@ pub(crate) fn throughput(series: &Series<2>, now: Timestamp) -> Markup {
 }
 
 /// Draws a history of lag. `latest` is `None` while the lag is unknown.
-pub(crate) fn lag(series: &Series<1>, latest: Option<i64>, now: Timestamp) -> Markup {
+pub(crate) fn lag(series: &Series<1>, latest: Option<i64>, now: Timestamp) -> Html {
     chart(
         "Consumer lag",
         ["Records"],
@@ -37,7 +37,7 @@ pub(crate) fn lag(series: &Series<1>, latest: Option<i64>, now: Timestamp) -> Ma
 }
 
 /// Names the brokers whose part of the history is missing from the charts above.
-pub(crate) fn omissions(history: &ClusterHistory) -> Markup {
+pub(crate) fn omissions(history: &ClusterHistory) -> Html {
     let brokers = history.incomplete();
     html! { @if !brokers.is_empty() {
         p.notice.plain { "The history of " (format::numbered("broker", &brokers)) " is shorter or unavailable, so earlier values may be too low." }
@@ -51,7 +51,7 @@ fn chart<const N: usize>(
     now: Timestamp,
     unit_base: f64,
     format: fn(f64) -> String,
-) -> Markup {
+) -> Html {
     let points = &series.0;
     let end = points
         .last()

@@ -1,7 +1,7 @@
 //! The frame around every page: navigation, heading, tabs and messages.
 
 use hyper::{Response, StatusCode};
-use maud::{DOCTYPE, Markup, html};
+use maud::{DOCTYPE, Html, html};
 
 use crate::context::Context;
 use crate::error::PageError;
@@ -124,15 +124,15 @@ pub(crate) struct Page {
     title: String,
     /// The label and link of the page between the section and this page.
     parent: Option<(String, String)>,
-    subtitle: Option<Markup>,
-    actions: Option<Markup>,
+    subtitle: Option<Html>,
+    actions: Option<Html>,
     tabs: Vec<(&'static str, String)>,
-    body: Markup,
+    body: Html,
     is_live: bool,
 }
 
 impl Page {
-    pub(crate) fn new(title: impl Into<String>, body: Markup) -> Page {
+    pub(crate) fn new(title: impl Into<String>, body: Html) -> Page {
         Page {
             title: title.into(),
             body,
@@ -147,14 +147,14 @@ impl Page {
         }
     }
 
-    pub(crate) fn subtitle(self, subtitle: Markup) -> Page {
+    pub(crate) fn subtitle(self, subtitle: Html) -> Page {
         Page {
             subtitle: Some(subtitle),
             ..self
         }
     }
 
-    pub(crate) fn actions(self, actions: Markup) -> Page {
+    pub(crate) fn actions(self, actions: Html) -> Page {
         Page {
             actions: Some(actions),
             ..self
@@ -174,7 +174,7 @@ impl Page {
     }
 }
 
-pub(crate) fn document(title: &str, body: &Markup) -> Markup {
+pub(crate) fn document(title: &str, body: &Html) -> Html {
     html! {
         (DOCTYPE)
         html lang="en" {
@@ -222,7 +222,7 @@ fn current_section(cx: &Context) -> Option<&'static Section> {
     sections.find(|section| stem(section.path) == stem(&cx.path))
 }
 
-fn frame(cx: &Context, page: &Page, error: Option<&PageError>) -> Markup {
+fn frame(cx: &Context, page: &Page, error: Option<&PageError>) -> Html {
     let section = current_section(cx).filter(|section| {
         section.path != cx.path && (section.label != page.title || page.subtitle.is_some())
     });
@@ -277,7 +277,7 @@ fn frame(cx: &Context, page: &Page, error: Option<&PageError>) -> Markup {
     document(&page.title, &body)
 }
 
-fn sidebar(cx: &Context) -> Markup {
+fn sidebar(cx: &Context) -> Html {
     let current = current_section(cx).map(|section| section.path);
     html! { aside.sidebar {
         a.brand href="/" { img src="/assets/logo.svg" alt="" width="28" height="28"; "Milena" }

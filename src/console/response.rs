@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue, LOCATION};
 use hyper::{Response, StatusCode};
-use maud::Markup;
+use maud::Html;
 use tokio::sync::mpsc;
 
 /// The body of a response.
@@ -24,7 +24,7 @@ pub(crate) fn new(status: StatusCode, content_type: &'static str, body: Body) ->
     response
 }
 
-pub(crate) fn html(status: StatusCode, page: Markup) -> Response<Body> {
+pub(crate) fn html(status: StatusCode, page: Html) -> Response<Body> {
     let body = Body::Full(page.into_string().into());
     new(status, "text/html; charset=utf-8", body)
 }

@@ -1,6 +1,6 @@
 //! Listing, creating and deleting ACLs.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::context::Context;
 use crate::error::{PageError, Result};
@@ -66,14 +66,14 @@ fn applies_to(acl: &Acl, user: &str, groups: &Groups) -> bool {
     }
 }
 
-fn permission(acl: &Acl) -> Markup {
+fn permission(acl: &Acl) -> Html {
     match acl.permission {
         Permission::Allow => badge(Tone::Good, "Allow"),
         Permission::Deny => badge(Tone::Bad, "Deny"),
     }
 }
 
-fn resource(acl: &Acl) -> Markup {
+fn resource(acl: &Acl) -> Html {
     html! {
         (format!("{:?} ", acl.resource))
         @if matches!(acl.pattern, AclPattern::Prefixed(_)) { "with prefix " }

@@ -2,7 +2,7 @@
 //!
 //! Every form that starts a rebalance first shows its plan.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::context::Context;
 use crate::error::{PageError, Result};
@@ -57,7 +57,7 @@ pub(crate) async fn status(cx: &Context) -> Result<Page> {
     Ok(Page::new("Balancing", body).actions(actions).live())
 }
 
-fn broker_row(broker: &BrokerStatus, may_alter: bool, is_running: bool) -> Markup {
+fn broker_row(broker: &BrokerStatus, may_alter: bool, is_running: bool) -> Html {
     let id = broker.id;
     html! { tr {
         td { "Broker " (id) @if let Some(rack) = &broker.rack { " " (badge(Tone::Plain, format_args!("Rack {rack}"))) } }
@@ -84,7 +84,7 @@ fn rebalance_card(
     rebalance: &ClusterRebalance,
     status: &OperationsStatus,
     may_alter: bool,
-) -> Markup {
+) -> Html {
     let (tone, label) = match rebalance.state {
         ClusterRebalanceState::Running => (Tone::Warn, "Running"),
         ClusterRebalanceState::Completed => (Tone::Good, "Completed"),
@@ -116,7 +116,7 @@ fn rebalance_card(
     }
 }
 
-fn plan_cards(plan: &ClusterRebalancePlan) -> Markup {
+fn plan_cards(plan: &ClusterRebalancePlan) -> Html {
     let change = |before: String, after: String| {
         html! { td.number { (before) @if before != after { " → " strong { (after) } } } }
     };
@@ -143,7 +143,7 @@ async fn plan_page(
     cx: &Context,
     title: &str,
     goal: Goal,
-    form: impl Fn(&Markup) -> Markup,
+    form: impl Fn(&Html) -> Html,
 ) -> Result<Page> {
     let is_decommission = matches!(goal, Goal::Decommission { .. });
     let plan = cx
@@ -168,7 +168,7 @@ async fn plan_page(
     Ok(Page::new(title, body))
 }
 
-fn throttle_field(cx: &Context) -> Markup {
+fn throttle_field(cx: &Context) -> Html {
     field(cx, "throttle", "Throttle in MiB/s")
         .hint("The rate at which each broker copies new replicas. Leave empty for no limit.")
         .input("number")
@@ -195,7 +195,7 @@ async fn start_goal(cx: &Context, goal: Goal) -> Result<String> {
 }
 
 pub(crate) async fn start_form(cx: &Context) -> Result<Page> {
-    let form = |fields: &Markup| widgets::form(fields, "Start balancing", PAGE);
+    let form = |fields: &Html| widgets::form(fields, "Start balancing", PAGE);
     plan_page(cx, "Balance the cluster", Goal::Balance, form).await
 }
 
@@ -215,7 +215,7 @@ fn replication_goal(cx: &Context) -> Result<Goal> {
 pub(crate) async fn replicate_form(cx: &Context) -> Result<Page> {
     const TITLE: &str = "Change the replication factor";
     if cx.params.has("replicas") {
-        let form = |fields: &Markup| widgets::form(fields, "Change replication factor", PAGE);
+        let form = |fields: &Html| widgets::form(fields, "Change replication factor", PAGE);
         return plan_page(cx, TITLE, replication_goal(cx)?, form).await;
     }
     let hint = "Leave empty for all topics that have fewer replicas, including the internal ones.";
@@ -239,7 +239,7 @@ fn decommission_goal(cx: &Context) -> Result<Goal> {
 }
 
 pub(crate) async fn decommission_form(cx: &Context) -> Result<Page> {
-    let form = |fields: &Markup| {
+    let form = |fields: &Html| {
         let fields = html! {
             (fields)
             p { "The broker then loses its vote and is unregistered. Stop it afterwards." }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use tokio::time::timeout;
 
 use crate::context::Context;
@@ -96,7 +96,7 @@ impl Cluster {
         }
     }
 
-    pub(super) fn broker_table(&self, cx: &Context) -> Markup {
+    pub(super) fn broker_table(&self, cx: &Context) -> Html {
         let rows = html! { @for node in &self.description.nodes {
             @let (tone, label, reason) = self.status(cx, node);
             @let directories: Vec<_> = self.directories().filter(|(id, _)| *id == node.id).map(|(_, directory)| directory).collect();
@@ -167,7 +167,7 @@ pub(crate) async fn list(cx: &Context) -> Result<Page> {
     Ok(Page::new("Brokers", body).live())
 }
 
-fn version_table(versions: &NodeVersions) -> Markup {
+fn version_table(versions: &NodeVersions) -> Html {
     let rows = html! { @for (node, version) in versions { tr {
         td { (node) }
         td { (shown(version.as_deref().unwrap_or("No response"))) }
@@ -175,7 +175,7 @@ fn version_table(versions: &NodeVersions) -> Markup {
     widgets::card("Versions", &table(&["Node", "Version"], &rows))
 }
 
-fn quorum_table(quorum: &QuorumInfo) -> Markup {
+fn quorum_table(quorum: &QuorumInfo) -> Html {
     let voters = quorum.voters.iter().map(|voter| (voter, "Voter"));
     let observers = quorum
         .observers
@@ -211,7 +211,7 @@ fn used_percent(directory: &LogDirDescription) -> Option<u64> {
         .checked_div(total)
 }
 
-fn usage(percent: Option<u64>) -> Markup {
+fn usage(percent: Option<u64>) -> Html {
     html! { @match percent {
         Some(percent) => { progress.full[percent >= 90] max="100" value=(percent) aria-label="Disk used" {} " " (percent) "%" },
         None => "–",

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::topics::{subpage, tabbed, url};
 use crate::context::Context;
@@ -43,12 +43,7 @@ pub(crate) async fn of_broker(cx: &Context) -> Result<Page> {
     Ok(page.subtitle(html! { "Configuration" }))
 }
 
-fn listing(
-    cx: &Context,
-    mut entries: Vec<ConfigEntry>,
-    subject: &str,
-    is_editable: bool,
-) -> Markup {
+fn listing(cx: &Context, mut entries: Vec<ConfigEntry>, subject: &str, is_editable: bool) -> Html {
     let matches = widgets::search_filter(cx);
     entries.retain(|entry| matches(&entry.name));
     entries.sort_by(|a, b| (a.source, &a.name).cmp(&(b.source, &b.name)));
@@ -68,7 +63,7 @@ fn listing(
     } }
 }
 
-fn value(entry: &ConfigEntry) -> Markup {
+fn value(entry: &ConfigEntry) -> Html {
     html! { @match entry.value.as_deref() {
         _ if entry.is_sensitive => span.muted { "hidden" },
         None | Some("") => span.muted { "–" },
@@ -79,7 +74,7 @@ fn value(entry: &ConfigEntry) -> Markup {
     } }
 }
 
-fn source(source: ConfigSource) -> Markup {
+fn source(source: ConfigSource) -> Html {
     let label = match source {
         ConfigSource::DefaultConfig => return html! { span.muted { "Default" } },
         ConfigSource::DynamicTopicConfig => "Topic",

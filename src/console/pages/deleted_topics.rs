@@ -1,6 +1,6 @@
 //! The deleted topics that can be restored, and the forms that restore and purge one.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::health::check_permission;
 use crate::context::Context;
@@ -77,7 +77,7 @@ async fn chosen(cx: &Context) -> Result<DeletedTopic> {
         })
 }
 
-fn summary(topic: &DeletedTopic) -> Markup {
+fn summary(topic: &DeletedTopic) -> Html {
     html! {
         strong { (topic.name) } ", which was deleted at " (format::time(topic.deleted_at)) " UTC with "
         (format::plural(topic.partitions.len(), "partition"))

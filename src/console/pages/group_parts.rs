@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::context::Context;
 use crate::history::Subject;
@@ -26,7 +26,7 @@ pub(super) fn url(cx: &Context, path: &str) -> String {
 }
 
 /// Creates a page with the heading and tabs of a group.
-pub(super) fn tabbed(cx: &Context, body: Markup) -> Page {
+pub(super) fn tabbed(cx: &Context, body: Html) -> Page {
     let id = cx.params.get("group");
     let actions = html! {
         @if cx.offers(AclOperation::Read, ResourceType::Group, id) { a.button href=(url(cx, "/group/reset")) { "Reset offsets" } }
@@ -42,7 +42,7 @@ pub(super) fn tabbed(cx: &Context, body: Markup) -> Page {
 }
 
 /// The history is a sum over all topics, so it is shown only if the caller may describe them all.
-pub(super) async fn lag_history(cx: &Context, group: &str) -> Markup {
+pub(super) async fn lag_history(cx: &Context, group: &str) -> Html {
     let history = cx.state.history(Subject::Group(group.to_owned())).await;
     let activity = cx.state.activity.borrow();
     let is_visible = activity
@@ -54,7 +54,7 @@ pub(super) async fn lag_history(cx: &Context, group: &str) -> Markup {
     html! { @if is_visible && series.is_active() { (chart::lag(&series, lag, cx.now())) } }
 }
 
-pub(super) fn members(group: &ConsumerGroupDescription) -> Markup {
+pub(super) fn members(group: &ConsumerGroupDescription) -> Html {
     if group.members.is_empty() {
         let text = if is_share(group) {
             "The offsets are kept until the group is deleted."
@@ -75,7 +75,7 @@ pub(super) fn members(group: &ConsumerGroupDescription) -> Markup {
     }
 }
 
-pub(super) fn assignment(partitions: &BTreeSet<TopicPartition>) -> Markup {
+pub(super) fn assignment(partitions: &BTreeSet<TopicPartition>) -> Html {
     let mut topics: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for partition in partitions {
         topics

@@ -1,6 +1,6 @@
 //! The result of the cluster's health check, and the stray directories of its brokers.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::causes::{self, Cause, tone};
 use crate::context::Context;
@@ -31,7 +31,7 @@ pub(super) fn causes(cx: &Context, health: &ClusterHealth) -> Vec<Cause> {
     })
 }
 
-fn tabbed(title: &str, body: Markup) -> Page {
+fn tabbed(title: &str, body: Html) -> Page {
     Page::new(title, body).tabs(vec![
         ("Checks", "/health".to_owned()),
         ("Stray directories", "/health/strays".to_owned()),
@@ -76,7 +76,7 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
     Ok(tabbed("Health", body).subtitle(subtitle).live())
 }
 
-fn node_table(health: &ClusterHealth) -> Markup {
+fn node_table(health: &ClusterHealth) -> Html {
     let rows = html! { @for node in &health.nodes { tr {
         td { (node.id) }
         td { @match (node.is_broker, node.is_voter) {

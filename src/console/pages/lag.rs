@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::context::Context;
 use crate::format;
@@ -98,7 +98,7 @@ pub(super) fn with_other_partitions<'a>(
 }
 
 /// Returns the table cells under [`HEADINGS`].
-pub(super) fn cells(lag: Option<Lag>) -> Markup {
+pub(super) fn cells(lag: Option<Lag>) -> Html {
     let Some(lag) = lag else {
         return html! { td { "–" } td.number { "–" } td.number { "–" } };
     };
@@ -110,7 +110,7 @@ pub(super) fn cells(lag: Option<Lag>) -> Markup {
 }
 
 /// Returns the table cells with the lag in records and in time.
-pub(super) fn number_cells(lag: Lag) -> Markup {
+pub(super) fn number_cells(lag: Lag) -> Html {
     html! { td.number { (records(lag)) } td.number { (lag.age_ms.describe_ms()) } }
 }
 
@@ -260,7 +260,7 @@ impl Sample {
     }
 
     /// Returns the figures for the lag and the verdict. `unit` names what the lag counts.
-    pub(super) fn stats(&self, lag: Lag, unit: &str) -> Markup {
+    pub(super) fn stats(&self, lag: Lag, unit: &str) -> Html {
         let (_, label, meaning) = describe(lag.verdict);
         let is_evaluated = self.total.is_some() || lag.verdict != Verdict::Ok;
         let detail = if lag.age_ms == Estimate::exact(0) || lag.age_ms.value().is_none() {
@@ -276,7 +276,7 @@ impl Sample {
     }
 
     /// Returns the notices about hidden topics, open transactions and retention.
-    pub(super) fn notices(&self) -> Markup {
+    pub(super) fn notices(&self) -> Html {
         let lag = self.total.unwrap_or_default();
         let mut producers = BTreeSet::new();
         let transactions = self.transactions.values();
@@ -303,7 +303,7 @@ impl Sample {
     }
 
     /// Returns a sentence with the verdict and the lag, if the group has been sampled.
-    pub(super) fn summary(&self) -> Markup {
+    pub(super) fn summary(&self) -> Html {
         html! { @if let Some(lag) = self.total {
             @let (tone, _, meaning) = describe(lag.verdict);
             p class={ "notice " (tone.class()) } {
@@ -327,7 +327,7 @@ pub(super) async fn bounds(
 }
 
 /// Returns a table of partitions, whose last columns are those of [`number_cells`] and `last`.
-pub(super) fn partition_table(offsets: &[&str], last: &str, rows: &Markup) -> Markup {
+pub(super) fn partition_table(offsets: &[&str], last: &str, rows: &Html) -> Html {
     let headings = [&["Topic", "#Partition"], offsets, &HEADINGS[1..], &[last]].concat();
     widgets::table(&headings, rows)
 }

@@ -1,7 +1,7 @@
 //! Signing in with a password, signing out, and the session of a request.
 
 use hyper::{HeaderMap, Response, StatusCode};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::context::Context;
 use crate::cookies::Cookie;
@@ -113,7 +113,7 @@ pub(super) fn page(cx: &Context, next: &str, error: Option<&PageError>) -> Respo
     response::html(status, form(cx, next, error))
 }
 
-fn kerberos_only() -> Markup {
+fn kerberos_only() -> Html {
     let body = html! { main.login {
         p.brand { img src="/assets/logo.svg" alt="" width="36" height="36"; "Milena" }
         div.card.form {
@@ -125,7 +125,7 @@ fn kerberos_only() -> Markup {
     layout::document("Sign in", &body)
 }
 
-fn form(cx: &Context, next: &str, error: Option<&PageError>) -> Markup {
+fn form(cx: &Context, next: &str, error: Option<&PageError>) -> Html {
     let settings = &cx.state.settings;
     let has_sign_on = cx.state.host.identity_provider().is_some();
     let body = html! { main.login {

@@ -1,6 +1,6 @@
 //! Shows a page of the [manual](crate::manual), such as the runbook of a problem.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use pulldown_cmark::{Event, HeadingLevel, Options, Parser, Tag};
 
 use crate::context::Context;
@@ -43,7 +43,7 @@ struct Renderer<'a> {
 
 impl Renderer<'_> {
     /// Renders the events up to the end of the current element.
-    fn children(&mut self, is_table_head: bool) -> Markup {
+    fn children(&mut self, is_table_head: bool) -> Html {
         let mut children = Vec::new();
         loop {
             children.push(match self.events.next() {
@@ -56,7 +56,7 @@ impl Renderer<'_> {
         }
     }
 
-    fn element(&mut self, tag: Tag<'_>, is_table_head: bool) -> Markup {
+    fn element(&mut self, tag: Tag<'_>, is_table_head: bool) -> Html {
         let inner = self.children(tag == Tag::TableHead);
         html! { @match tag {
             Tag::Paragraph => p { (inner) },

@@ -1,7 +1,7 @@
 //! The progress of mirrors. Changing one needs the source's credentials or ends a migration, so that
 //! is left to the command.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::context::Context;
 use crate::error::Result;
@@ -36,7 +36,7 @@ fn duration(ms: Option<u64>) -> String {
     or_unknown(ms.map(|ms| ShortDuration(i64::try_from(ms).unwrap_or(i64::MAX)).to_string()))
 }
 
-fn mirror_section(cx: &Context, mirror: &MirrorStatus) -> Markup {
+fn mirror_section(cx: &Context, mirror: &MirrorStatus) -> Html {
     let totals = mirror.totals();
     let source = mirror
         .properties
@@ -70,7 +70,7 @@ fn mirror_section(cx: &Context, mirror: &MirrorStatus) -> Markup {
     }
 }
 
-fn inventory(inventory: Option<&Inventory>) -> Markup {
+fn inventory(inventory: Option<&Inventory>) -> Html {
     let Some(inventory) = inventory else {
         let help =
             html! { "It is taken once the mirror has been started, while the source responds." };
@@ -104,7 +104,7 @@ fn needs_attention(topic: &TopicStatus) -> bool {
     matches!(topic.label(), "failed" | "stalled")
 }
 
-fn topic_row(topic: &TopicStatus) -> Markup {
+fn topic_row(topic: &TopicStatus) -> Html {
     let totals = Totals::of(&topic.partitions);
     let tone = match topic.label() {
         _ if needs_attention(topic) => Tone::Bad,

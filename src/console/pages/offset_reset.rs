@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::group_parts::{is_share, url};
 use super::groups;
@@ -96,7 +96,7 @@ async fn preview(
     cx: &Context,
     committed: &BTreeMap<TopicPartition, i64>,
     is_empty: bool,
-) -> Result<Markup> {
+) -> Result<Html> {
     let partitions = selected(cx, committed)?;
     let is_wide_shift = cx.params.get("to") == "shift" && partitions.len() > 1;
     let current = committed

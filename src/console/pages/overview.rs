@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::brokers::Cluster;
 use super::{health, lag};
@@ -53,7 +53,7 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
     Ok(Page::new("Overview", body).subtitle(subtitle).live())
 }
 
-async fn charts(cx: &Context) -> Markup {
+async fn charts(cx: &Context) -> Html {
     if !cx.sees_cluster() {
         return html! {};
     }
@@ -69,7 +69,7 @@ async fn charts(cx: &Context) -> Markup {
     }
 }
 
-fn stats(cx: &Context, cluster: &Cluster, topics: &[TopicSummary]) -> Markup {
+fn stats(cx: &Context, cluster: &Cluster, topics: &[TopicSummary]) -> Html {
     let activity = cx.state.activity.borrow();
     let mut load = Load::default();
     for topic in topics {
@@ -94,7 +94,7 @@ fn stats(cx: &Context, cluster: &Cluster, topics: &[TopicSummary]) -> Markup {
     } }
 }
 
-fn first_steps(cx: &Context, cluster: &Cluster) -> Markup {
+fn first_steps(cx: &Context, cluster: &Cluster) -> Html {
     html! { section.card { div.empty {
         h3 { "No topics to show yet" }
         @if let Some(address) = cluster.description.nodes.iter().flat_map(|node| cx.state.host.addresses(node.id)).next() {
@@ -108,7 +108,7 @@ fn first_steps(cx: &Context, cluster: &Cluster) -> Markup {
     } } }
 }
 
-fn problem_list(title: &str, problems: &[Cause]) -> Markup {
+fn problem_list(title: &str, problems: &[Cause]) -> Html {
     let list = html! { ul.problems {
         @for cause in problems.iter().take(PROBLEMS_SHOWN) { (cause.render()) }
         @if problems.len() > PROBLEMS_SHOWN { li { span.muted {

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::record;
 use super::topics::{available, partition_options, subpage, url};
@@ -237,7 +237,7 @@ async fn can_delay(cx: &Context, topic: &TopicDescription) -> bool {
     config.is_ok_and(|config| schedule::check_delay(&config, Duration::ZERO).is_ok())
 }
 
-fn destination_fields(cx: &Context, topic: &TopicDescription, partition: &str) -> Markup {
+fn destination_fields(cx: &Context, topic: &TopicDescription, partition: &str) -> Html {
     let mut options = partition_options(topic, "Automatic");
     options.splice(
         1..1,
@@ -334,7 +334,7 @@ async fn likeliest(cx: &Context, hashes: Vec<KeyHash>) -> Result<Option<KeyHash>
 }
 
 /// The style sheet shows these fields only while the format before them needs a schema.
-fn schema_fields(cx: &Context, part: Part, initial: &[String; 3]) -> Markup {
+fn schema_fields(cx: &Context, part: Part, initial: &[String; 3]) -> Html {
     let [subject, version, message] = SCHEMA_FIELDS.map(|it| format!("{}-{it}", part.name()));
     html! { @if cx.state.settings.has_registry { div.row.schema-fields {
         (field(cx, &subject, "Subject").initial(&initial[0]).example(&part.subject(cx.params.get("topic"))).input("text"))

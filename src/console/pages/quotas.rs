@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::context::Context;
 use crate::error::{PageError, Result};
@@ -25,7 +25,7 @@ fn text(name: &Option<QuotaName>) -> &str {
     }
 }
 
-fn describe(entity: &QuotaEntity) -> Markup {
+fn describe(entity: &QuotaEntity) -> Html {
     let parts = [
         ("User", &entity.user),
         ("Client ID", &entity.client_id),

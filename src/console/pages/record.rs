@@ -5,7 +5,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use hyper::header::CONTENT_DISPOSITION;
 use hyper::{Response, StatusCode};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::records::{describe, preview, record_url};
 use super::topics::url;
@@ -141,7 +141,7 @@ pub(crate) async fn neighbour(cx: &Context, direction: Direction) -> Result<Resp
     ))
 }
 
-fn actions(cx: &Context, record: &ConsumerRecord) -> Markup {
+fn actions(cx: &Context, record: &ConsumerRecord) -> Html {
     let to = |path| record_url(path, &record.topic, record.partition, record.offset.0);
     let source = format!("{}.{}", record.partition, record.offset);
     html! { div.actions {
@@ -197,7 +197,7 @@ pub(super) fn origin(record: &ConsumerRecord) -> Option<Origin> {
 }
 
 /// Text with several lines, such as a stack trace, keeps them until the page has its share of bytes.
-fn headers(record: &ConsumerRecord) -> Markup {
+fn headers(record: &ConsumerRecord) -> Html {
     let mut remaining = SHOWN_BYTES_MAX;
     let mut content = |name: &str, value: Option<&[u8]>| {
         if let Some(number) = value.and_then(|bytes| dead_letter::binary_number(name, bytes)) {
@@ -223,7 +223,7 @@ fn headers(record: &ConsumerRecord) -> Markup {
 }
 
 /// Shows a key or value in the view that the parameter `name` selects.
-fn part(cx: &Context, title: &str, name: &str, bytes: Option<&[u8]>, displayed: Content) -> Markup {
+fn part(cx: &Context, title: &str, name: &str, bytes: Option<&[u8]>, displayed: Content) -> Html {
     let Some(bytes) = bytes else {
         return widgets::card(title, &html! { pre.muted { "null" } });
     };

@@ -1,6 +1,6 @@
 //! The record browser: the newest records of a topic, or those from an offset or a time.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use tokio::time::Instant;
 
 use super::topics::{available, partition_options, tabbed};
@@ -81,7 +81,7 @@ impl Selection {
         cx: &Context,
         filter: &Filter,
         fields: Option<&Fields>,
-    ) -> Result<(Scan<Markup>, Option<Cursor>)> {
+    ) -> Result<(Scan<Html>, Option<Cursor>)> {
         let before: Cursor = scan::parse_cursor(cx.params.get("before"))?;
         if !before.is_empty() {
             let mut scan = self
@@ -115,7 +115,7 @@ impl Selection {
         fields: Option<&Fields>,
         start: &Cursor,
         direction: Direction,
-    ) -> Result<Scan<Markup>> {
+    ) -> Result<Scan<Html>> {
         let mut ranges = self.ranges.clone();
         for (index, range) in &mut ranges {
             *range = direction.rest_of(range, start.get(index).copied().unwrap_or(0));
@@ -185,7 +185,7 @@ pub(crate) async fn page(cx: &Context) -> Result<Page> {
     Ok(tabbed(cx, &topic, body))
 }
 
-fn controls(cx: &Context, topic: &TopicDescription) -> Markup {
+fn controls(cx: &Context, topic: &TopicDescription) -> Html {
     html! { form.toolbar #search role="search" {
         (widgets::hidden(cx, &["topic"]))
         (field(cx, "from", "Start at").select([("", "Newest"), ("oldest", "Oldest"), ("offset", "Offset"), ("time", "Time")]))
@@ -211,7 +211,7 @@ fn controls(cx: &Context, topic: &TopicDescription) -> Markup {
     } }
 }
 
-async fn results(cx: &Context, topic: &TopicDescription) -> Result<Markup> {
+async fn results(cx: &Context, topic: &TopicDescription) -> Result<Html> {
     let selection = Selection::of(cx, topic).await?;
     let mut filter = Filter::of(cx)?;
     if cx.params.has("latest") {
@@ -266,7 +266,7 @@ async fn results(cx: &Context, topic: &TopicDescription) -> Result<Markup> {
 }
 
 /// Its buttons submit the search form, so that they use the filter as it is typed.
-fn status_bar(cx: &Context, summary: &str, tail: Option<&str>) -> Markup {
+fn status_bar(cx: &Context, summary: &str, tail: Option<&str>) -> Html {
     let formats = [
         ("", "JSON, as stored"),
         ("decoded-json", "JSON, decoded"),
@@ -288,7 +288,7 @@ fn pager(
     direction: Direction,
     previous: Option<Cursor>,
     next: Option<Cursor>,
-) -> Markup {
+) -> Html {
     let label = |direction| match direction {
         Direction::NewestFirst => "Older records",
         Direction::OldestFirst => "Newer records",
@@ -305,7 +305,7 @@ fn pager(
     } } }
 }
 
-fn summary(cx: &Context, selection: &Selection, scan: &Scan<Markup>) -> String {
+fn summary(cx: &Context, selection: &Selection, scan: &Scan<Html>) -> String {
     let shown = format::plural(scan.items.len(), "record");
     if !record_filter::is_set(cx) {
         return shown + " shown";
@@ -365,7 +365,7 @@ pub(super) async fn row(
     record: &ConsumerRecord,
     status: Status,
     fields: Option<&Fields>,
-) -> Markup {
+) -> Html {
     let target = record_url(
         "/topic/record",
         &record.topic,
@@ -393,14 +393,14 @@ pub(super) async fn row(
     } }
 }
 
-fn cell(content: &Content, bytes_max: usize) -> Markup {
+fn cell(content: &Content, bytes_max: usize) -> Html {
     html! {
         @if let Some(problem) = &content.problem { span title=(shown(problem)) { (badge(Tone::Plain, "Not decoded")) } " " }
         (preview(content.bytes.as_deref(), bytes_max))
     }
 }
 
-pub(super) fn preview(bytes: Option<&[u8]>, bytes_max: usize) -> Markup {
+pub(super) fn preview(bytes: Option<&[u8]>, bytes_max: usize) -> Html {
     html! { @match bytes.map(|bytes| (bytes, record_text::as_text(bytes))) {
         None => span.muted { "null" },
         Some(([], _)) => span.muted { "empty" },

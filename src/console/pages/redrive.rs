@@ -8,7 +8,7 @@ use std::num::NonZeroU32;
 use std::rc::Rc;
 use std::time::Duration;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use tokio::task::spawn_local;
 use tokio::time::timeout;
 
@@ -107,7 +107,7 @@ pub(crate) async fn form(cx: &Context) -> Result<Page> {
     Ok(subpage(cx, "Send dead letters back", body))
 }
 
-async fn preview(cx: &Context) -> Result<Markup> {
+async fn preview(cx: &Context) -> Result<Html> {
     let _permit = cx.state.scans.acquire().await;
     let filter = Filter::of(cx)?;
     let mut redrive = Box::pin(start_run(cx, Mode::Preview)).await?;
@@ -151,7 +151,7 @@ fn percent(summary: &Summary) -> u64 {
         .unwrap_or(100)
 }
 
-fn results(summary: &Summary, mode: Mode) -> Markup {
+fn results(summary: &Summary, mode: Mode) -> Html {
     let rows = html! { @for (topic, count) in &summary.sent { tr {
         td.wrap { (widgets::topic_link(topic)) } td.number { (format::count(count)) }
     } } };

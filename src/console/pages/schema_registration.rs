@@ -1,6 +1,6 @@
 //! Checking and registering a new version of a subject.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::schemas::{version_url, warnings};
 use crate::context::Context;
@@ -46,7 +46,7 @@ fn submitted(cx: &Context) -> Result<(&str, Schema)> {
     Ok((cx.params.required("target")?.trim(), schema))
 }
 
-async fn verdict(cx: &Context) -> Result<Markup> {
+async fn verdict(cx: &Context) -> Result<Html> {
     let (subject, schema) = submitted(cx)?;
     let verdict = client(cx)?.verdict(subject, &schema).await?;
     Ok(html! {

@@ -1,6 +1,6 @@
 //! The subjects of the schema registry, their versions, and the differences between those.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::context::Context;
 use crate::error::{PageError, Result};
@@ -56,7 +56,7 @@ pub(crate) async fn list(cx: &Context) -> Result<Page> {
         .actions(actions))
 }
 
-async fn settings(cx: &Context, subject: &str) -> Result<Markup> {
+async fn settings(cx: &Context, subject: &str) -> Result<Html> {
     let [level, mode] = client(cx)?.settings(subject).await?;
     Ok(html! { "Compatibility " (name(level)) " · mode " (name(mode)) })
 }
@@ -95,7 +95,7 @@ impl Selected {
     }
 
     /// Offers the versions around the selected one.
-    fn selector(&self, cx: &Context, parameter: &str, label: &str, selected: i32) -> Markup {
+    fn selector(&self, cx: &Context, parameter: &str, label: &str, selected: i32) -> Html {
         let start = self
             .all
             .partition_point(|it| *it < selected)
@@ -117,7 +117,7 @@ impl Selected {
             .select(options)
     }
 
-    fn toolbar(&self, cx: &Context, earlier: Option<i32>) -> Markup {
+    fn toolbar(&self, cx: &Context, earlier: Option<i32>) -> Html {
         html! { form.toolbar {
             input type="hidden" name="subject" value=(self.subject);
             (self.selector(cx, "version", "Version", self.number))
@@ -126,7 +126,7 @@ impl Selected {
         } }
     }
 
-    async fn page(&self, cx: &Context, body: Markup) -> Result<Page> {
+    async fn page(&self, cx: &Context, body: Html) -> Result<Page> {
         let tabs = [("Schema", "/schema"), ("Changes", "/schema/changes")];
         let subtitle = html! {
             (self.schema.kind().name()) " · version " (self.number) " · id " (self.schema.id.unwrap_or_default())
@@ -143,7 +143,7 @@ impl Selected {
     }
 }
 
-fn listing(text: &str, is_diff: bool) -> Markup {
+fn listing(text: &str, is_diff: bool) -> Html {
     html! {
         pre tabindex="0" { @for line in visible(&truncate_utf8(text, SHOWN_BYTES_MAX).replace("\r\n", "\n")).split_inclusive('\n') {
             @match line.chars().next().filter(|_| is_diff) {
@@ -159,7 +159,7 @@ fn listing(text: &str, is_diff: bool) -> Markup {
     }
 }
 
-pub(super) async fn warnings(cx: &Context, subject: &str, schema: &Schema) -> Result<Markup> {
+pub(super) async fn warnings(cx: &Context, subject: &str, schema: &Schema) -> Result<Html> {
     let registry = client(cx)?;
     let warnings = Box::pin(registry.warnings(subject, schema)).await;
     Ok(

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::group_parts::{lag_history, members, tabbed};
 use super::lag::{self, Sample};
@@ -81,7 +81,7 @@ pub(super) async fn detail(cx: &Context, group: &ConsumerGroupDescription) -> Re
 }
 
 /// Returns the figures for the records that are not due yet, which the lag does not count.
-fn waiting_stats(waiting: Waiting) -> Markup {
+fn waiting_stats(waiting: Waiting) -> Html {
     let (in_backoff, scheduled) = (
         format::count(waiting.in_backoff),
         format::count(waiting.scheduled),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::group_parts::SHOWN_MEMBERS_MAX;
 use crate::context::Context;
@@ -17,7 +17,7 @@ pub(super) async fn describe(cx: &Context) -> Result<StreamsGroupDescription> {
 }
 
 /// Returns the additional cards of a streams group, and nothing for other groups.
-pub(super) async fn cards(cx: &Context, group: &ConsumerGroupDescription) -> Result<Markup> {
+pub(super) async fn cards(cx: &Context, group: &ConsumerGroupDescription) -> Result<Html> {
     if group.group_type != "Streams" {
         return Ok(html! {});
     }
@@ -43,13 +43,13 @@ pub(super) async fn cards(cx: &Context, group: &ConsumerGroupDescription) -> Res
 }
 
 /// Lists tasks by the names that Kafka Streams gives them, such as `0_1`.
-fn tasks(tasks: &BTreeMap<String, Vec<i32>>) -> Markup {
+fn tasks(tasks: &BTreeMap<String, Vec<i32>>) -> Html {
     html! {
         @if tasks.is_empty() { "–" }
         @for (id, partitions) in tasks { div { @for partition in partitions { (name(id)) "_" (partition) " " } } }
     }
 }
 
-fn topics<'a>(topics: impl IntoIterator<Item = &'a String>) -> Markup {
+fn topics<'a>(topics: impl IntoIterator<Item = &'a String>) -> Html {
     html! { @for topic in topics { div { (widgets::topic_link(topic)) } } }
 }

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::activity::Load;
 use crate::context::Context;
@@ -87,7 +87,7 @@ pub(crate) fn list(cx: &Context) -> Page {
         .live()
 }
 
-fn health(topic: &TopicSummary) -> Markup {
+fn health(topic: &TopicSummary) -> Html {
     match topic.impaired_counts() {
         (0, 0) => badge(Tone::Good, "Healthy"),
         (0, count) => badge(Tone::Warn, format_args!("{count} under-replicated")),
@@ -96,7 +96,7 @@ fn health(topic: &TopicSummary) -> Markup {
 }
 
 /// Creates a page with the heading and tabs of a topic.
-pub(super) fn tabbed(cx: &Context, topic: &TopicDescription, body: Markup) -> Page {
+pub(super) fn tabbed(cx: &Context, topic: &TopicDescription, body: Html) -> Page {
     let to = |path| link(path, &[("topic", &topic.name)]);
     let offers =
         |operation| !topic.is_internal && cx.offers(operation, ResourceType::Topic, &topic.name);
@@ -135,7 +135,7 @@ pub(super) fn tabbed(cx: &Context, topic: &TopicDescription, body: Markup) -> Pa
 }
 
 /// Creates a page below the topic in the `topic` parameter.
-pub(super) fn subpage(cx: &Context, title: &str, body: Markup) -> Page {
+pub(super) fn subpage(cx: &Context, title: &str, body: Html) -> Page {
     Page::new(title, body).parent(cx.params.get("topic"), url(cx, "/topic"))
 }
 
@@ -216,7 +216,7 @@ pub(crate) async fn partitions(cx: &Context) -> Result<Page> {
     Ok(tabbed(cx, &topic, body).live())
 }
 
-fn iceberg_table(status: Option<TableStatus>) -> Markup {
+fn iceberg_table(status: Option<TableStatus>) -> Html {
     let state = match &status {
         None => badge(Tone::Warn, "Unknown"),
         Some(TableStatus {
@@ -240,7 +240,7 @@ fn iceberg_table(status: Option<TableStatus>) -> Markup {
 }
 
 /// `ranges` are newer than the last sample, but cover only one page of partitions.
-fn stats(cx: &Context, topic: &TopicDescription, ranges: &Ranges) -> Markup {
+fn stats(cx: &Context, topic: &TopicDescription, ranges: &Ranges) -> Html {
     let mut load = cx.state.activity.borrow().load(&topic.name);
     if ranges.len() == topic.partitions.len() {
         load.offsets = ranges
@@ -257,7 +257,7 @@ fn stats(cx: &Context, topic: &TopicDescription, ranges: &Ranges) -> Markup {
     } }
 }
 
-pub(super) fn stored(load: &Load) -> Markup {
+pub(super) fn stored(load: &Load) -> Html {
     let tiered = match load.tiered_bytes {
         0 => "before replication".to_owned(),
         bytes => format!("and {} tiered", format::bytes(bytes)),

@@ -1,6 +1,6 @@
 //! Transactional ids, and finding and aborting hanging transactions.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::context::Context;
 use crate::error::{PageError, Result};
@@ -16,7 +16,7 @@ use milena_wire::model::{Offset, ShortDuration, Timestamp, TopicPartition};
 /// The maximum number of partitions in a search of all topics.
 const SEARCHED_PARTITIONS_MAX: usize = 20_000;
 
-fn tabbed(body: Markup) -> Page {
+fn tabbed(body: Html) -> Page {
     let tabs = [
         ("All", "/transactions"),
         ("Hanging", "/transactions/hanging"),
@@ -87,7 +87,7 @@ pub(crate) async fn hanging(cx: &Context) -> Result<Page> {
     Ok(tabbed(body))
 }
 
-async fn find_hanging(cx: &Context) -> Result<Markup> {
+async fn find_hanging(cx: &Context) -> Result<Html> {
     // Without this right, the transactions of other users would look as if they were hanging.
     if !cx.permits(
         AclOperation::ClusterAction,

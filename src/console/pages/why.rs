@@ -1,6 +1,6 @@
 //! The timeline of the decisions behind a group, partition or transaction.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::lag::Sample;
 use super::{group_parts, topics};
@@ -14,7 +14,7 @@ use milena_wire::model::{Explained, ShortDuration, TopicPartition, shown};
 
 const SENTENCE_CHARS_MAX: usize = 2_000;
 
-async fn timeline(cx: &Context, subject: Explained) -> Result<Markup> {
+async fn timeline(cx: &Context, subject: Explained) -> Result<Html> {
     let explanation = cx.admin()?.explain(subject).await?;
     let sentence = |text: &str| html! { (shown(text).up_to(SENTENCE_CHARS_MAX)) };
     let time = |at| html! { time { (format::time(at)) " UTC · " (ShortDuration((cx.now().0 - at.0).max(1_000))) " ago" } };
