@@ -36,6 +36,8 @@ pub(crate) struct Session<'a, T> {
     committed: Progress,
     buffer: Buffer<'a>,
     undecodable: u64,
+    /// Also set at first, because an earlier worker may have stopped right after a commit.
+    is_maintenance_due: bool,
     next_orphan_removal: Instant,
 }
 
@@ -78,6 +80,7 @@ impl<'a, T: Transport> Session<'a, T> {
             reader,
             committed,
             undecodable: 0,
+            is_maintenance_due: true,
             next_orphan_removal: Instant::now(),
         })
     }
@@ -194,13 +197,13 @@ impl<'a, T: Transport> Session<'a, T> {
 
     async fn commit(&mut self) -> Result<()> {
         let has_grown = self.reader.check_source(self.worker, self.topic).await?;
-        let has_changed = self.reader.read != self.committed;
-        if has_changed {
+        if self.reader.read != self.committed {
             self.append().await?;
             self.publish().await;
+            self.is_maintenance_due = true;
         }
         (self.report)(Event::Settled);
-        if has_changed && self.options.maintains {
+        if std::mem::take(&mut self.is_maintenance_due) && self.options.maintains {
             match self.maintain().await {
                 Ok(()) | Err(TableError::Overtaken) => {}
                 Err(error) => (self.report)(Event::Retrying(&TableError::Unavailable(format!(
