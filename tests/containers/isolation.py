@@ -96,5 +96,5 @@ def set_up(home: Path) -> None:
         Path("/etc", name).write_text(text)
     run("hostname", "localhost")
     run("mount", "--make-rshared", "/")
-    path = f"{programs.KUBERNETES}/bin:/usr/sbin:/usr/bin:{os.environ['PATH']}"
+    path = f"{programs.KUBERNETES}/bin:{programs.USR}/sbin:{programs.USR}/bin:{os.environ['PATH']}:/usr/sbin"
     os.environ.update(HOME=str(home), PATH=path, no_proxy="*", NO_PROXY="*")
