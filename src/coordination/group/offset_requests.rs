@@ -7,7 +7,7 @@ use super::interface::Membership;
 use crate::messages::{CommitOffsets, FetchOffsets, FetchedOffset, GroupError, Reply};
 use crate::topics::Topics;
 use crate::{Now, Step, Ticket};
-use milena_wire::model::{LeaderEpoch, Offset, Timestamp};
+use milena_wire::model::Timestamp;
 
 use super::Group;
 use super::classic::ClassicGroup;
@@ -70,15 +70,6 @@ impl Group {
         }
         let mut fetched = self.offsets.fetch(request);
         if !self.removals.topics.is_empty() {
-            fetched.retain_mut(|answer| {
-                let is_left_over = self.offsets.is_left_over(answer, topics);
-                if is_left_over {
-                    answer.offset = Offset::NONE;
-                    answer.leader_epoch = LeaderEpoch::NONE;
-                    answer.metadata = Arc::default();
-                }
-                !is_left_over || request.wanted.is_some()
-            });
             self.offsets
                 .add_unmoved(&mut fetched, &self.removals.topics, topics);
         }

@@ -21,7 +21,7 @@ use super::offsets::{BatchSpace, Removal};
 /// The backoff after a failed append.
 const RETRY_AFTER: Duration = Duration::from_secs(30);
 
-/// The backoff while an offset cannot move.
+/// The backoff while an offset cannot move to its restored topic.
 const BLOCKED_BACKOFF: Duration = Duration::from_millis(200);
 
 /// The remaining deletion work of a group.

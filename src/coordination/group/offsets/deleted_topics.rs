@@ -3,9 +3,6 @@
 //! Offsets are keyed by name, which a new topic can take at once. An offset therefore moves to the
 //! alias of its topic id, and from there to the name under which the topic is restored. Invariant: a
 //! move writes the new record and the tombstone in one batch, so no failure loses an offset.
-//!
-//! A tombstone also discards the offsets of open transactions, which may still commit their records.
-//! Such a partition's offset is therefore only copied to the alias, and moves when they have ended.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,7 +24,7 @@ pub struct Relocation {
     pub removal: Removal,
     /// Further names whose offsets must be checked afterwards.
     pub names: BTreeSet<Arc<str>>,
-    /// Whether an offset waits until its place is free, or until a transaction ends.
+    /// Whether an offset waits until its place is free.
     pub is_blocked: bool,
 }
 
@@ -36,18 +33,12 @@ enum Fate {
     Stay,
     Remove,
     MoveTo(Arc<str>),
-    CopyTo(Arc<str>),
     WaitFor(Arc<str>),
 }
 
 /// Returns the topic of an offset, if its key or its value names it.
 fn owner(name: &str, value: &OffsetValue) -> Option<TopicId> {
     parse_alias(name).or(Some(value.topic_id).filter(|id| !id.is_zero()))
-}
-
-fn is_retained(id: &TopicId, topics: &dyn Topics) -> bool {
-    let home = topics.state_name(id);
-    home.is_some_and(|home| parse_alias(&home).is_some())
 }
 
 impl CommittedOffsets {
@@ -88,9 +79,7 @@ impl CommittedOffsets {
             for (partition, value) in offsets.iter() {
                 let id = owner(name, &value)
                     .or_else(|| *last_deleted.get_or_insert_with(|| topics.last_deleted_as(name)));
-                let fate = self.fate((name, partition), &value, id, topics);
-                let is_copy = matches!(fate, Fate::CopyTo(_));
-                let target = match fate {
+                let target = match self.fate((name, partition), &value, id, topics) {
                     Fate::Stay => continue,
                     Fate::WaitFor(name) => {
                         plan.is_blocked = true;
@@ -98,7 +87,7 @@ impl CommittedOffsets {
                         continue;
                     }
                     Fate::Remove => None,
-                    Fate::MoveTo(target) | Fate::CopyTo(target) => Some(target),
+                    Fate::MoveTo(target) => Some(target),
                 };
                 let moved_bytes = target.as_ref().map_or(0, |target| {
                     RECORD_OVERHEAD
@@ -111,7 +100,7 @@ impl CommittedOffsets {
                     return plan;
                 }
                 let records = &mut plan.removal.records;
-                records.extend((!is_copy).then(|| tombstone(group, name, partition)));
+                records.push(tombstone(group, name, partition));
                 if let Some(topic) = target {
                     plan.names
                         .extend(parse_alias(&topic).map(|_| Arc::clone(&topic)));
@@ -125,16 +114,10 @@ impl CommittedOffsets {
                 }
             }
         }
-        plan.is_blocked |= self
-            .pending
-            .iter()
-            .any(|(name, _, value)| deleted.contains(name) && is_retained(&value.topic_id, topics));
         let mut for_topic = |name: &str| {
             let is_gone = deleted.contains(name);
             let id = is_gone.then(|| Some(topics.by_name(name)?.id)).flatten();
-            move |_: i32, value: &OffsetValue| {
-                is_gone && Some(value.topic_id) != id && !is_retained(&value.topic_id, topics)
-            }
+            move |_: i32, value: &OffsetValue| is_gone && Some(value.topic_id) != id
         };
         self.add_pending(group, space, &mut plan.removal, &mut for_topic);
         plan
@@ -156,13 +139,12 @@ impl CommittedOffsets {
         // Going through the alias lets two topics swap their names.
         if parse_alias(name).is_none() {
             let alias = alias(id);
-            let must_wait = *home == *alias && self.is_pending(name, partition);
-            return match self.get(&alias, partition) {
-                Some(saved) if must_wait && saved == *value => Fate::WaitFor(home),
-                // An offset without an id may be that of a later topic, whose deletion was final.
-                Some(_) if value.topic_id.is_zero() => Fate::Remove,
-                _ if must_wait => Fate::CopyTo(home),
-                _ => Fate::MoveTo(alias.into()),
+            // An offset without an id may be that of a later topic, whose deletion was final.
+            let is_doubtful = value.topic_id.is_zero() && self.get(&alias, partition).is_some();
+            return if is_doubtful {
+                Fate::Remove
+            } else {
+                Fate::MoveTo(alias.into())
             };
         }
         match self.get(&home, partition) {
@@ -200,16 +182,6 @@ impl CommittedOffsets {
             })
         });
         displaced.collect()
-    }
-
-    /// Whether a partition still has the offset of a deleted topic, which its successor must not get.
-    pub(in crate::group) fn is_left_over(
-        &self,
-        answer: &FetchedOffset,
-        topics: &dyn Topics,
-    ) -> bool {
-        let value = self.get(&answer.topic, answer.partition);
-        value.is_some_and(|value| is_retained(&value.topic_id, topics))
     }
 
     /// Completes the `fetched` offsets of restored topics with those that are still under one of the

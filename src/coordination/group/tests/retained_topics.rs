@@ -5,28 +5,17 @@ use std::time::Duration;
 
 use super::harness::{Harness, commit_by, short};
 use crate::config::GroupConfig;
-use crate::messages::{FetchOffsets, Reply, Request, RequestedOffsets, TransactionalProducer};
+use crate::messages::{FetchOffsets, Reply, Request, RequestedOffsets};
+use milena_wire::model::Uuid;
 use milena_wire::model::deleted_topics::alias;
-use milena_wire::model::{ProducerEpoch, ProducerId, Uuid};
 
 const OLD: u8 = 1;
 const NEW: u8 = 2;
-const PRODUCER: ProducerId = ProducerId(5);
 
 fn commit_request(topic: &str, id: u8, offset: i64) -> Request {
     let mut request = commit_by("", -1, &[(topic, 0, offset)]);
     request.offsets[0].topic_id = Uuid([id; 16]);
     Request::CommitOffsets(request)
-}
-
-fn commit_in_transaction(group: &mut Harness, id: u8, offset: i64) {
-    let mut request = commit_by("", -1, &[("t", 0, offset)]);
-    request.offsets[0].topic_id = Uuid([id; 16]);
-    request.transaction = Some(TransactionalProducer {
-        id: PRODUCER,
-        epoch: ProducerEpoch(0),
-    });
-    group.call(Request::CommitOffsets(request));
 }
 
 fn fetch_request(topic: &str) -> Request {
@@ -88,60 +77,6 @@ fn offsets_are_hidden_outlast_their_retention_and_return_under_the_new_name() {
         assert_eq!(group.group.committed_offsets().len(), 2);
         group.assert_state_matches_log();
     }
-}
-
-#[test]
-fn a_transaction_that_outlasts_the_deletion_decides_the_offset() {
-    for (has_offset, commits, expected) in [(true, true, 9), (true, false, 7), (false, true, 9)] {
-        let mut group = Harness::new(GroupConfig::default());
-        group.cluster.put("t", OLD, 1);
-        if has_offset {
-            group.call(commit_request("t", OLD, 7));
-        }
-        commit_in_transaction(&mut group, OLD, 9);
-        group.cluster.retain("t");
-        group.topics_changed(&["t"]);
-        group.pass(Duration::from_secs(5));
-        assert_eq!(group.fetch_all(), []);
-        group.end_transaction(PRODUCER, commits);
-        assert_eq!(group.fetch_all(), []);
-        group.pass(Duration::from_secs(1));
-        group.cluster.put("u", OLD, 1);
-        group.topics_changed(&[&old_alias()]);
-        assert_eq!(group.fetch_all(), offsets(&[("u", expected)]));
-        assert_eq!(group.group.committed_offsets().len(), 1);
-        group.assert_state_matches_log();
-    }
-}
-
-#[test]
-fn a_transaction_can_outlast_the_restoration_too() {
-    let mut group = group(OLD);
-    commit_in_transaction(&mut group, OLD, 9);
-    group.cluster.retain("t");
-    group.topics_changed(&["t"]);
-    group.cluster.put("t", OLD, 1);
-    group.topics_changed(&[&old_alias()]);
-    group.end_transaction(PRODUCER, true);
-    group.pass(Duration::from_secs(1));
-    assert_eq!(group.fetch_all(), offsets(&[("t", 9)]));
-    assert_eq!(group.group.committed_offsets().len(), 1);
-}
-
-#[test]
-fn a_transaction_of_the_new_topic_keeps_both_offsets() {
-    let mut group = group(OLD);
-    commit_in_transaction(&mut group, OLD, 9);
-    group.cluster.retain("t");
-    group.cluster.put("t", NEW, 1);
-    group.topics_changed(&["t"]);
-    group.end_transaction(PRODUCER, true);
-    commit_in_transaction(&mut group, NEW, 2);
-    group.pass(Duration::from_secs(1));
-    group.end_transaction(PRODUCER, true);
-    group.cluster.put("u", OLD, 1);
-    group.topics_changed(&[&old_alias()]);
-    assert_eq!(group.fetch_all(), offsets(&[("t", 2), ("u", 9)]));
 }
 
 #[test]
