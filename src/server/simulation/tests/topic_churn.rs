@@ -32,6 +32,8 @@ const HELD_MS_MAX: i64 = 10 * 60_000;
 const OFFSET_MAX: i64 = 1_000;
 /// How long a restored topic may be unreadable before it is given up, where faults can cause that.
 const OFFLINE_TIME: Duration = Duration::from_secs(20);
+/// How long a follower may take to learn the high watermark, across a round of faults.
+const FOLLOWER_LAG_MAX: Duration = Duration::from_secs(120);
 
 /// What the client knows about one partition.
 #[derive(Default)]
@@ -247,7 +249,9 @@ impl Churn<'_> {
     async fn verify(&self, life: &Life) {
         let topic = life.topic;
         for (contents, index) in life.partitions.iter().zip(0..) {
-            let found = read_to_the_end(self.trial, &self.client, topic, index).await;
+            let last_written = contents.written.keys().next_back().copied();
+            let found =
+                read_to_the_end(self.trial, &self.client, (topic, index), last_written).await;
             let at = format!("{:?}: partition {index} of {topic:?}", self.trial.now());
             for (offset, value) in contents
                 .written
@@ -404,9 +408,12 @@ async fn delete(trial: &Trial, client: &Client, topic: Topic, may_be_gone: bool)
 async fn read_to_the_end(
     trial: &Trial,
     client: &Client,
-    topic: Topic,
-    partition: i32,
+    (topic, partition): (Topic, i32),
+    last_written: Option<i64>,
 ) -> BTreeMap<i64, u64> {
+    // At a swapped address, a follower responds in place of the leader, with its own high watermark.
+    let may_reach_follower = trial.plan.faults.contains(&Fault::SwapAddresses);
+    let deadline = tokio::time::Instant::now() + FOLLOWER_LAG_MAX;
     let mut found = BTreeMap::new();
     let mut next = 0;
     loop {
@@ -428,7 +435,10 @@ async fn read_to_the_end(
                 .into_iter()
                 .map(|(offset, (_, value))| (offset, value)),
         );
-        if next_offset == next && next >= fetched.high_watermark {
+        let is_behind = may_reach_follower
+            && last_written >= Some(next)
+            && tokio::time::Instant::now() < deadline;
+        if next_offset == next && next >= fetched.high_watermark && !is_behind {
             return found;
         }
         next = next_offset;
