@@ -1,5 +1,6 @@
 """Deleted topics return with their records and offsets, while Java, librdkafka and franz-go clients keep running."""
 import contextlib
+import itertools
 import json
 import os
 import pathlib
@@ -21,6 +22,7 @@ ALONE = {"default.replication.factor": "1", "min.insync.replicas": "1"}
 QUICK = {"log.retention.check.interval.ms": "200", "log.initial.task.delay.ms": "0", "log.cleaner.backoff.ms": "200",
          "group.initial.rebalance.delay.ms": "0", "group.min.session.timeout.ms": "1000", "num.partitions": "2"}
 PARTITIONS = 2
+POLL_RECORDS_MAX = 100
 CLIENTS = {
     "java": [*JAVA, "-cp", os.environ["SUITE_CLASSES"], "Copier"],
     "librdkafka": [sys.executable, str(pathlib.Path(__file__).with_name("copier.py"))],
@@ -171,6 +173,15 @@ def state(site: Site, topic: str, group: str) -> dict[str, object]:
             "committed": committed(site, group, topic), **{isolation: read(site, topic, isolation) for isolation in ISOLATIONS}}
 
 
+def assert_one_repeated_poll(client: str, copied: list[int], newest: int) -> None:
+    """The transaction that is open at the deletion loses its offsets, so only its records may be copied twice."""
+    for partition in range(PARTITIONS):
+        values = [value for value in copied if value % PARTITIONS == partition]
+        steps = [(before, after) for before, after in itertools.pairwise(values) if after <= before]
+        true(len(steps) <= 1 and all(before < newest and before - after < PARTITIONS * POLL_RECORDS_MAX for before, after in steps),
+             f"{client} has gone back in partition {partition}: {steps}")
+
+
 def deleted(site: Site) -> list[dict[str, object]]:
     return json.loads(site.shell("milena topics list --deleted --output json"))
 
@@ -209,6 +220,7 @@ with check("topics in use return under their own names, with one broker down thr
         before = {topic: read(site, topic) for topic in TOPICS}
         starts = {topic: offsets(site, topic, "earliest") for topic in TOPICS}
         site.shell("milena topics delete 'orders-.*'")
+        newest = clients.count
         equal([topic["intactCopies"] for topic in deleted(site)], [2] * 3, "the number of intact copies")
         # The clients notice the deletion meanwhile.
         time.sleep(5)
@@ -224,7 +236,7 @@ with check("topics in use return under their own names, with one broker down thr
         equal(set(before[topic]) - set(after), set(), f"the missing records of {topic}")
         equal(offsets(site, topic, "earliest"), starts[topic], f"the start of {topic}")
         copied = clients.copied(f"copy-{client}")
-        equal(len(copied), len(set(copied)), f"the number of records that {client} has read")
+        assert_one_repeated_poll(client, copied, newest)
         equal({int(value) for *_, value in after} - set(copied), set(), f"the records that {client} has skipped")
 
 with cluster("single", SINGLE, ALONE) as site:
