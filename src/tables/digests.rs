@@ -177,6 +177,22 @@ impl<T: Transport> Worker<T> {
     }
 }
 
+/// Returns an offset above those of all rows.
+pub(crate) async fn offset_limit(table: &Table<'_>) -> Result<i64> {
+    let column = Digester::new(&table.layout).offset;
+    let mut limit = 0;
+    for manifest in table.draft().await?.manifests {
+        let raise = |entry: crate::manifest::Entry| {
+            let bounds = column.and_then(|id| entry.data_file.bounds(id));
+            limit = bounds.map_or(limit, |(_, high)| limit.max(high.saturating_add(1)));
+        };
+        if manifest.content == 0 {
+            table.read_manifest(&manifest, raise).await?;
+        }
+    }
+    Ok(limit)
+}
+
 /// Returns the rows in the windows. Without windows, visits the place of every row instead. Rows
 /// that another engine has marked as deleted are included.
 pub(crate) async fn table_rows(

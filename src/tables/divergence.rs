@@ -8,13 +8,12 @@ use crate::table::Table;
 use crate::worker::{FETCH_BYTES, Worker};
 use milena_registry::client::Transport;
 
-/// The number of offsets in the first window. It is small, because a row that an engine has removed
-/// from a window counts as not yet copied.
+/// The number of offsets in the first window.
 const WIDTH_MIN: i64 = 64;
 
 impl<T: Transport> Worker<T> {
-    /// Returns for each range the offset from which its records must be copied, or else its end. The
-    /// search goes back from the end, until a window begins with a record that the table has.
+    /// Returns for each range the offset of the record after the last one that the table has, or else
+    /// its end. Earlier records can lack rows because of compaction, or because an engine has erased them.
     pub(crate) async fn first_uncopied(
         &self,
         topic: &str,
@@ -46,10 +45,11 @@ impl<T: Transport> Worker<T> {
                 .await?;
             let stored = table_rows(table, Some(&windows), &mut |_| {}).await?;
             for rows in read.chunk_by(|one, next| one.place.0 == next.place.0) {
-                let (partition, first) = rows[0].place;
-                let lacking = first_lacking(rows, &stored);
-                found.extend(lacking.map(|offset| (partition as i32, offset)));
-                if lacking != Some(first) {
+                let partition = rows[0].place.0;
+                let copied = after_last_stored(rows, &stored);
+                let lacking = rows.get(copied.unwrap_or(0));
+                found.extend(lacking.map(|row| (partition as i32, row.place.1)));
+                if copied.is_some() {
                     remaining.remove(&partition);
                 }
             }
@@ -58,13 +58,11 @@ impl<T: Transport> Worker<T> {
     }
 }
 
-/// Returns the offset of the first record that is stored with none of the mappings.
-fn first_lacking(read: &[Row], stored: &[Row]) -> Option<i64> {
-    let is_stored = |form: &Row| {
+/// Returns the index after the last of the records that is stored with any of the mappings.
+fn after_last_stored(read: &[Row], stored: &[Row]) -> Option<usize> {
+    let last = read.iter().rfind(|form| {
         let mut rows = at(stored, form.place).iter();
         rows.any(|row| row.digest == form.digest)
-    };
-    read.chunk_by(|one, next| one.place == next.place)
-        .find(|forms| !forms.iter().any(is_stored))
-        .map(|forms| forms[0].place.1)
+    })?;
+    Some(read.partition_point(|form| form.place <= last.place))
 }

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use crate::error::{Result, TableError};
 use crate::progress::{Offsets, Position, Progress};
-use crate::resume::{Bounds, bounds, gap};
+use crate::resume::{Bounds, Comparison, LastRow, bounds, gap};
 use crate::table::Table;
 use crate::worker::{FETCH_BYTES, POLL_TIME, STALL_TIME, Source, Worker};
 use milena_client::{Consumer, IsolationLevel, OffsetSpec};
@@ -124,18 +124,26 @@ impl Reader {
         // The consumer's buffer can have records from both connections.
         drop(records);
         let bounds = bounds(&self.consumer, &self.source.partitions).await?;
-        let last_rows = worker.compare_last_rows(&self.source, &bounds, &self.read);
+        let last_rows = worker
+            .compare_last_rows(&self.source, &bounds, &self.read)
+            .await?;
+        let has = |found| last_rows.values().any(|row| *row == found);
         let is_shorter = |(index, position): (&i32, &Position)| {
             bounds
                 .get(index)
                 .is_some_and(|(_, end)| *end < position.next_offset)
         };
-        if self.read.partitions.iter().any(is_shorter)
-            || last_rows.await?.values().any(|is_equal| !is_equal)
-        {
+        if self.read.partitions.iter().any(is_shorter) || has(LastRow::Different) {
             // The next session discards the buffer, and finds the gap if the table has lost rows too.
             return Err(TableError::Unavailable(
                 "the source no longer has records that were read from it".to_owned(),
+            ));
+        }
+        // Each session begins by comparing such a partition with the table's rows.
+        if self.compared_connections > 0 && has(LastRow::Absent) {
+            return Err(TableError::Unavailable(
+                "after a new connection, the topic must be compared with the table again"
+                    .to_owned(),
             ));
         }
         self.compared_connections = connections;
@@ -152,18 +160,19 @@ impl Reader {
         let last_rows = worker
             .compare_last_rows(&self.source, &bounds, &self.read)
             .await?;
-        let mut interrupted = Vec::new();
-        for (index, position) in &mut self.read.partitions {
-            // The source may have rejected only the epoch.
-            position.leader_epoch = LeaderEpoch::NONE.0;
-            let is_inside = |ends: &_| gap(*index, position.next_offset, *ends).is_none();
-            if last_rows.get(index) != Some(&true) || !bounds.get(index).is_some_and(is_inside) {
-                interrupted.push(*index);
-            }
-        }
+        let comparison = Comparison {
+            bounds: &bounds,
+            last_rows: &last_rows,
+        };
         worker
-            .pass_gaps(&self.source, &bounds, (&mut self.read, table), &interrupted)
+            .pass_gaps(&self.source, comparison, (&mut self.read, table), &|_| {
+                Ok(())
+            })
             .await?;
+        // The source may have rejected only an epoch.
+        for position in self.read.partitions.values_mut() {
+            position.leader_epoch = LeaderEpoch::NONE.0;
+        }
         self.seek().await
     }
 

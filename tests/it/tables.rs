@@ -124,6 +124,32 @@ fn the_records_that_have_replaced_lost_ones_reach_the_table() {
 }
 
 #[test]
+fn a_second_truncation_is_noticed_before_the_table_has_a_new_row() {
+    let site = Site::new(&[]);
+    let mut backups = Vec::new();
+    for lines in ["a\n", "b\n", "c\n", "d\n"] {
+        site.produce("t", lines);
+        site.run(SYNC).expect(0, &[]);
+        backups.push(site.run("consume t -e --output json").expect(0, &[]).stdout);
+    }
+    let restore = |backup: &str| {
+        site.run("topics delete t --yes").expect(0, &[]);
+        site.broker.topic("t", 1);
+        site.workspace.write("backup", backup);
+        site.run("produce t backup --input json").expect(0, &[]);
+    };
+    restore(&backups[2]);
+    site.run(&format!("{SYNC} --skip-gaps"))
+        .expect(0, &["committed 0 rows"]);
+    restore(&backups[0]);
+    site.produce("t", "x\ny\nz\n");
+    site.run(SYNC)
+        .expect(1, &["the table lacks its record at offset 1"]);
+    site.run(&format!("{SYNC} --skip-gaps"))
+        .expect(0, &["committed 3 rows"]);
+}
+
+#[test]
 fn a_warehouse_keeps_its_file_scheme_and_opens_without_it() {
     let site = Site::new(&[]);
     site.produce("t", "a\n");
