@@ -293,8 +293,14 @@ async fn uploads_have_the_headers_for_object_lock_and_kms() {
 
 #[tokio::test(start_paused = true)]
 async fn proxy_is_asked_for_a_host_name_that_amazons_certificate_covers() {
+    // A machine may have no CA certificates.
+    let truststore = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../../tests/fixtures/certificates/ca.crt"
+    );
     for (bucket, host) in [("plain", "plain.s3"), ("with.dots", "s3")] {
         let settings = [
+            ("milena.tier.ssl.truststore.location", truststore),
             ("rsm.config.storage.s3.bucket.name", bucket),
             ("rsm.config.storage.s3.endpoint.url", ""),
             ("rsm.config.storage.s3.region", "nowhere"),
