@@ -177,14 +177,14 @@ impl<T: Transport> Worker<T> {
     }
 }
 
-/// Returns an offset above those of all rows.
+/// Returns an offset above those of all rows. A file of another engine may have no bounds.
 pub(crate) async fn offset_limit(table: &Table<'_>) -> Result<i64> {
     let column = Digester::new(&table.layout).offset;
     let mut limit = 0;
     for manifest in table.draft().await?.manifests {
         let raise = |entry: crate::manifest::Entry| {
             let bounds = column.and_then(|id| entry.data_file.bounds(id));
-            limit = bounds.map_or(limit, |(_, high)| limit.max(high.saturating_add(1)));
+            limit = bounds.map_or(i64::MAX, |(_, high)| limit.max(high.saturating_add(1)));
         };
         if manifest.content == 0 {
             table.read_manifest(&manifest, raise).await?;

@@ -30,7 +30,7 @@ pub(crate) enum LastRow {
 
 pub(crate) type LastRows = BTreeMap<i32, LastRow>;
 
-/// What a topic has, as against the positions of its table.
+/// The offsets and last records of a topic, with which a table's positions are compared.
 pub(crate) struct Comparison<'a> {
     pub bounds: &'a Bounds,
     pub last_rows: &'a LastRows,
