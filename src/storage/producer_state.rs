@@ -19,6 +19,7 @@ use std::collections::{BTreeMap, HashMap};
 
 pub use batches::marker_of;
 pub use entry::{BATCHES_RETAINED, ProducerEntry, RecentBatch};
+pub(crate) use files::load_or_delete;
 pub use files::{
     SNAPSHOT_SUFFIX, delete_snapshots, list_snapshots, load_newest_of, load_newest_snapshot,
     load_snapshot, snapshot_path, write_snapshot,

@@ -98,10 +98,10 @@ pub(crate) fn recover(
         segments: &mut recovered.segments,
         epochs: &recovered.epochs,
         snapshots: taken.snapshots,
-        rewritten: Vec::new(),
+        unflushed: Vec::new(),
     };
     let (producers, replayed) = producers::load_producers(context, &mut range, now)?;
-    recovered.unflushed_files = range.rewritten;
+    recovered.unflushed_files = range.unflushed;
     if let Some(active) = recovered.segments.last().filter(|_| !input.clean_shutdown) {
         // This recovery or an interrupted one may have removed the entries of lost batches. They must
         // not return once the recovery point has passed the batches that take their place.

@@ -73,27 +73,39 @@ pub fn load_newest_of(
     now: Timestamp,
 ) -> Result<ProducerStates, StorageError> {
     for offset in snapshots.iter().rev().copied() {
-        if !range.contains(&offset) {
-            continue;
+        if range.contains(&offset)
+            && let Some(states) = load_or_delete(disk, directory, offset, expiration_ms, now)?
+        {
+            return Ok(states);
         }
-        let path = snapshot_path(directory, offset);
-        let detail = match disk.read_file(&path, LENGTH_MAX) {
-            Ok(bytes) => match ProducerStates::from_snapshot(&bytes, offset, expiration_ms, now) {
-                Ok(states) => return Ok(states),
-                Err(invalid) => invalid.to_string(),
-            },
-            Err(StorageError::Corrupt { detail, .. }) => detail,
-            Err(error) => return Err(error),
-        };
-        log::warn!(
-            "deleting the invalid producer snapshot {}: {detail}",
-            path.display()
-        );
-        disk.remove_file(&path)?;
     }
     let mut states = ProducerStates::new(expiration_ms);
     states.set_end_offset(*range.start());
     Ok(states)
+}
+
+/// Loads the snapshot at `offset`, or deletes it if it is corrupt.
+pub(crate) fn load_or_delete(
+    disk: &dyn Disk,
+    directory: &Path,
+    offset: Offset,
+    expiration_ms: i64,
+    now: Timestamp,
+) -> Result<Option<ProducerStates>, StorageError> {
+    let path = snapshot_path(directory, offset);
+    let detail = match disk.read_file(&path, LENGTH_MAX) {
+        Ok(bytes) => match ProducerStates::from_snapshot(&bytes, offset, expiration_ms, now) {
+            Ok(states) => return Ok(Some(states)),
+            Err(invalid) => invalid.to_string(),
+        },
+        Err(StorageError::Corrupt { detail, .. }) => detail,
+        Err(error) => return Err(error),
+    };
+    log::warn!(
+        "deleting the invalid producer snapshot {}: {detail}",
+        path.display()
+    );
+    disk.remove_file(&path).map(|()| None)
 }
 
 /// Loads the snapshot at exactly `offset`. Returns `None` if it is missing or corrupt.
@@ -124,7 +136,13 @@ pub fn write_snapshot(
     let path = snapshot_path(directory, offset);
     let bytes = states.to_snapshot();
     let file = disk.open(&path, OpenMode::Truncate)?;
-    file.write_at(&[IoSlice::new(&bytes)], 0)?;
+    if let Err(error) = file.write_at(&[IoSlice::new(&bytes)], 0) {
+        if error.is_passing() {
+            // The log continues, and a verification would take the partial file for damage.
+            disk.remove_file(&path)?;
+        }
+        return Err(error);
+    }
     if sync {
         file.sync_data()?;
         disk.sync_dir(directory)?;

@@ -6,7 +6,9 @@ use crate::StorageError;
 use crate::disk::OpenMode;
 use crate::leader_epochs::LeaderEpochs;
 use crate::producer_state::batches::{marker_of, read_marker, replay_batch};
-use crate::producer_state::{ProducerShare, ProducerStates, load_newest_of, snapshot_path};
+use crate::producer_state::{
+    ProducerShare, ProducerStates, load_newest_of, load_or_delete, snapshot_path,
+};
 use crate::segment::SegmentInfo;
 use crate::segment::names::{FileKind, FileName};
 use crate::segment::search::SegmentSearch;
@@ -27,8 +29,8 @@ pub(super) struct Range<'a> {
     pub(super) epochs: &'a LeaderEpochs,
     /// The offsets of the snapshots in the directory, ascending.
     pub(super) snapshots: Vec<Offset>,
-    /// The names of the transaction indexes that were rewritten but not flushed.
-    pub(super) rewritten: Vec<Box<str>>,
+    /// The names of the snapshots and rewritten transaction indexes that have not been flushed.
+    pub(super) unflushed: Vec<Box<str>>,
 }
 
 /// Returns the producer state at the log end and the number of batches replayed. Snapshots that are
@@ -59,6 +61,13 @@ pub(super) fn load_producers(
     }
     let expiration_ms = context.config.producer_id_expiration_ms;
     let trusted = start..=end.min(range.snapshot_max);
+    // The later ones were not flushed, and no recovery reads them once there is a newer one.
+    for &offset in kept.iter().filter(|offset| *offset > trusted.end()) {
+        if load_or_delete(disk, context.directory, offset, expiration_ms, now)?.is_some() {
+            let name = FileName::live(offset, FileKind::Snapshot).to_string();
+            range.unflushed.push(name.into());
+        }
+    }
     let mut states = load_newest_of(disk, context.directory, &kept, trusted, expiration_ms, now)?;
     states.expect(context.options.boundary, range.epochs);
     let memory = context.options.producer_memory;
@@ -90,8 +99,8 @@ fn drop_aborts_without_marker(
         if segment.has_aborted {
             write_aborted(context, segment, end, &[])?;
             let name = index_name(segment);
-            if !range.rewritten.contains(&name) {
-                range.rewritten.push(name);
+            if !range.unflushed.contains(&name) {
+                range.unflushed.push(name);
             }
         }
         end = segment.base_offset;
@@ -128,12 +137,12 @@ fn replay(
         if !segment.has_aborted && from > segment.base_offset && is_marked(context, segment)? {
             // The index was lost, and may have had earlier entries. The log rebuilds it.
             write_aborted(context, segment, begins, &found.aborted)?.invalidate();
-            range.rewritten.push(index_name(segment));
+            range.unflushed.push(index_name(segment));
         } else if begins < range.snapshot_max {
             rewrite_flushed(context, segment, begins, &found.aborted)?;
         } else {
             write_aborted(context, segment, begins, &found.aborted)?;
-            range.rewritten.push(index_name(segment));
+            range.unflushed.push(index_name(segment));
         }
     }
     Ok(replayed)

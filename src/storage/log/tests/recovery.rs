@@ -435,3 +435,25 @@ fn producer_state_is_rebuilt_without_snapshots() {
     fixture.kill_and_reopen();
     assert_eq!(fixture.log.producers(), &before);
 }
+
+#[test]
+fn torn_snapshots_above_the_recovery_point_are_deleted_and_the_others_flushed() {
+    let mut fixture = Fixture::new(small());
+    for sequence in 0..60 {
+        fixture.append(&batch_of(7, sequence, &["x"]));
+    }
+    let snapshots = |fixture: &Fixture| {
+        let names = fixture.names().into_iter();
+        let names = names.filter(|name| name.ends_with(".snapshot"));
+        Vec::from_iter(names.map(|name| (length(fixture, &name), name)))
+    };
+    let mut intact = snapshots(&fixture);
+    let (_, torn) = intact.remove(0);
+    assert!(intact.len() > 1);
+    write_file(&fixture, &torn, &[]);
+    fixture.kill_and_reopen();
+    assert_eq!(snapshots(&fixture), intact);
+    fixture.flush();
+    fixture.disk.lose_power(&mut |_, _| 0);
+    assert_eq!(snapshots(&fixture), intact);
+}

@@ -1,5 +1,6 @@
 use super::*;
 use crate::disk::SystemDisk;
+use crate::disk::seeded::SeededDisk;
 use crate::producer_state::ProducerBatch;
 use milena_wire::model::{ProducerEpoch, ProducerId};
 
@@ -57,4 +58,15 @@ fn malformed_snapshot_names_are_ignored() {
     assert_eq!(list_snapshots(&SystemDisk, directory).unwrap(), []);
     let missing = directory.join("missing");
     assert_eq!(list_snapshots(&SystemDisk, &missing).unwrap(), []);
+}
+
+#[test]
+fn a_full_disk_leaves_no_partial_snapshot() {
+    let disk = SeededDisk::new(1);
+    let directory = Path::new("/log");
+    disk.create_dir_all(directory).unwrap();
+    disk.limit_space(Some(4));
+    let written = write_snapshot(&disk, directory, &ProducerStates::new(1_000), false);
+    assert!(written.is_err_and(|error| error.is_out_of_space()));
+    assert_eq!(list_snapshots(&disk, directory).unwrap(), []);
 }
