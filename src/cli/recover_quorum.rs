@@ -248,7 +248,7 @@ impl Node {
     fn check_log(&self, log: &SurvivingLog, is_copy: bool) -> Result<(), Error> {
         if !is_copy && is_only_voter(self.id, log) {
             return refuse(format!(
-                "node {} is already the only voter, and elects itself when it starts",
+                "node {} is already the only voter, and elects itself when it starts; if its log is outdated, start it with milena.deletion.hold=true",
                 self.id
             ));
         }
