@@ -37,8 +37,8 @@ pub(crate) fn is_mirror(principal: &Principal, host: &str) -> bool {
     (&*principal.kind, &*principal.name) == MIRROR && host == IN_PROCESS
 }
 
-/// Returns the principal that writes Iceberg tables. It may read every topic and schema, but only
-/// through in-process connections.
+/// Returns the principal that writes Iceberg tables. It may read every topic, configuration and
+/// schema, but only through in-process connections.
 pub fn tables_principal() -> Principal {
     Principal {
         kind: TABLES.0.into(),
@@ -51,7 +51,7 @@ fn is_read_for_tables(action: &Action<'_>) -> bool {
         && action.host == IN_PROCESS
         && matches!(
             action.operation,
-            AclOperation::Read | AclOperation::Describe
+            AclOperation::Read | AclOperation::Describe | AclOperation::DescribeConfigs
         )
 }
 

@@ -1,11 +1,7 @@
 //! Reduces the rows of a table and the records of its topic to digests of their values, which can be
 //! compared a window of offsets at a time.
 
-use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
-use std::ops::Range;
-
-use tokio::time::Instant;
 
 use crate::columns::{Batch, Column, Layout, Leaf};
 use crate::data_file::DataFileReader;
@@ -13,11 +9,11 @@ use crate::error::{Result, TableError};
 use crate::mapping::Mapping;
 use crate::schema::Primitive;
 use crate::table::{Table, own_id};
-use crate::worker::{POLL_TIME, STALL_TIME, Worker, stalled};
+use crate::windows::{WindowReader, Windows};
+use crate::worker::Worker;
 use milena_client::Consumer;
 use milena_registry::client::Transport;
 use milena_registry::typed::Shape;
-use milena_wire::model::{Offset, TopicPartition};
 
 /// The number of rows that are compared at a time.
 const WINDOW: i64 = 1 << 20;
@@ -88,9 +84,6 @@ impl Digester {
     }
 }
 
-/// A range of offsets for each partition.
-pub(crate) type Windows = BTreeMap<i64, Range<i64>>;
-
 /// Returns the most offsets that the window of each of these partitions may have.
 pub(crate) fn width_max(partitions: &Windows, mappings: &[Mapping]) -> i64 {
     (WINDOW / (partitions.len() * mappings.len()).max(1) as i64).max(1)
@@ -111,31 +104,17 @@ impl<T: Transport> Worker<T> {
         layout: &Layout,
         windows: &Windows,
     ) -> Result<Vec<Row>> {
-        let mut pending = BTreeMap::from_iter(
-            windows
-                .iter()
-                .map(|(index, window)| (TopicPartition::new(topic, *index as i32), window)),
-        );
-        consumer.assign(pending.keys().cloned()).await?;
-        consumer
-            .resume(&Vec::from_iter(pending.keys().cloned()))
-            .await?;
-        for (partition, window) in &pending {
-            consumer.seek(partition, Offset(window.start)).await?;
-        }
+        let mut reader = WindowReader::open(consumer, topic, windows.clone()).await?;
         let digester = Digester::new(layout);
         let builders = mappings
             .iter()
             .map(|mapping| mapping.builder(&self.decoder));
         let mut builders = builders.collect::<Result<Vec<_>>>()?;
         let mut rows = Vec::new();
-        let mut deadline = Instant::now() + STALL_TIME;
-        while !pending.is_empty() {
+        while let Some(records) = reader.poll().await? {
             let mut batch = Batch::new(layout);
-            for record in consumer.poll(POLL_TIME).await? {
-                deadline = Instant::now() + STALL_TIME;
-                let is_inside = windows[&record.partition.into()].contains(&record.offset.0);
-                for builder in builders.iter_mut().filter(|_| is_inside) {
+            for record in records {
+                for builder in &mut builders {
                     match builder.build(&record, layout.leaves.len()).await {
                         // A worker has then used a raw mapping for this record.
                         Err(TableError::Schema(_))
@@ -158,18 +137,6 @@ impl<T: Transport> Worker<T> {
             rows.resize(start + batch.rows as usize, Row::default());
             for (leaf, column) in layout.leaves.iter().zip(&batch.columns) {
                 digester.add(leaf, column, &mut rows[start..]);
-            }
-            for (partition, (offset, _)) in consumer.positions().await? {
-                if pending
-                    .get(&partition)
-                    .is_some_and(|window| offset.0 >= window.end)
-                {
-                    pending.remove(&partition);
-                    consumer.pause(&[partition]).await?;
-                }
-            }
-            if Instant::now() > deadline {
-                return Err(stalled());
             }
         }
         rows.sort_unstable_by_key(|row| row.place);

@@ -1,15 +1,13 @@
 //! Finds where a truncated log begins to differ from its table, so that the table also gets the
 //! records that have replaced the lost ones.
 
-use crate::digests::{Row, Windows, at, table_rows, width_max};
+use crate::digests::{Row, at, table_rows, width_max};
 use crate::error::Result;
 use crate::progress::Offsets;
 use crate::table::Table;
+use crate::windows::{WIDTH_MIN, Windows, take_last};
 use crate::worker::{FETCH_BYTES, Worker};
 use milena_registry::client::Transport;
-
-/// The number of offsets in the first window.
-const WIDTH_MIN: i64 = 64;
 
 impl<T: Transport> Worker<T> {
     /// Returns for each range the offset of the record after the last one that the table has, or else
@@ -33,16 +31,15 @@ impl<T: Transport> Worker<T> {
             }
             // A broker's tables have less memory than the command that verifies one.
             width = width.min(width_max(&remaining, &mappings) / 8 + 1);
-            let mut windows = Windows::new();
-            for (partition, offsets) in &mut remaining {
-                let window = offsets.start.max(offsets.end - width)..offsets.end;
-                offsets.end = window.start;
-                windows.insert(*partition, window);
-            }
+            let windows = take_last(&mut remaining, width);
             let consumer = self.consumer("earliest", FETCH_BYTES)?;
             let read = self
                 .topic_rows(&consumer, (topic, &mappings), &table.layout, &windows)
                 .await?;
+            width *= 4;
+            if read.is_empty() {
+                continue;
+            }
             let stored = table_rows(table, Some(&windows), &mut |_| {}).await?;
             for rows in read.chunk_by(|one, next| one.place.0 == next.place.0) {
                 let partition = rows[0].place.0;
@@ -53,7 +50,6 @@ impl<T: Transport> Worker<T> {
                     remaining.remove(&partition);
                 }
             }
-            width *= 4;
         }
     }
 }

@@ -14,6 +14,7 @@ mod divergence;
 mod error;
 mod evolution;
 mod lake;
+mod last_rows;
 mod maintenance;
 mod manifest;
 mod mapping;
@@ -30,6 +31,7 @@ mod table;
 mod tests;
 mod verify;
 mod warehouse;
+mod windows;
 mod worker;
 
 pub use error::TableError;

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::{Result, TableError, unreadable};
 use crate::metadata::Metadata;
-use milena_wire::model::LeaderEpoch;
+use milena_wire::model::{LeaderEpoch, Timestamp};
 use milena_wire::record::ConsumerRecord;
 
 pub(crate) const KEY: &str = "milena.progress";
@@ -35,26 +35,41 @@ pub(crate) struct Position {
     pub leader_epoch: i32,
     /// The offset and the checksum of the last row, by which a copy of the topic is recognized.
     pub last_row: Option<(i64, u32)>,
+    /// The latest timestamp of the rows, by which replaced records are recognized after compaction.
+    pub timestamp_max: i64,
 }
 
-type Stored = (i64, i32, Option<(i64, u32)>);
+#[derive(Serialize, Deserialize)]
+struct Stored(
+    i64,
+    i32,
+    Option<(i64, u32)>,
+    #[serde(default = "unknown_timestamp")] i64,
+);
+
+/// No record is later than this, so none counts as replaced.
+fn unknown_timestamp() -> i64 {
+    i64::MAX
+}
 
 impl From<Stored> for Position {
-    fn from((next_offset, leader_epoch, last_row): Stored) -> Position {
+    fn from(Stored(next_offset, leader_epoch, last_row, timestamp_max): Stored) -> Position {
         Position {
             next_offset,
             leader_epoch,
             last_row,
+            timestamp_max,
         }
     }
 }
 
 impl From<Position> for Stored {
     fn from(position: Position) -> Stored {
-        (
+        Stored(
             position.next_offset,
             position.leader_epoch,
             position.last_row,
+            position.timestamp_max,
         )
     }
 }
@@ -104,12 +119,13 @@ pub(crate) fn history(metadata: &Metadata) -> Vec<Progress> {
 }
 
 impl Position {
-    /// Returns a position with nothing known about the records before it.
+    /// Returns a position with no record before it.
     pub(crate) fn at(next_offset: i64) -> Position {
         Position {
             next_offset,
             leader_epoch: LeaderEpoch::NONE.0,
             last_row: None,
+            timestamp_max: Timestamp::NONE.0,
         }
     }
 
@@ -117,11 +133,19 @@ impl Position {
         Position {
             next_offset: record.offset.0 + 1,
             leader_epoch: record.leader_epoch.0,
-            last_row: Some(fingerprint(record)),
+            last_row: Some((record.offset.0, record.fingerprint())),
+            timestamp_max: record.timestamp.0,
         }
     }
-}
 
-pub(crate) fn fingerprint(record: &ConsumerRecord) -> (i64, u32) {
-    (record.offset.0, record.fingerprint())
+    /// Moves past the next records of the partition.
+    pub(crate) fn advance(&mut self, run: &[ConsumerRecord]) {
+        if let Some(last) = run.last() {
+            let timestamps = run.iter().map(|record| record.timestamp.0);
+            *self = Position {
+                timestamp_max: timestamps.fold(self.timestamp_max, i64::max),
+                ..Position::after(last)
+            };
+        }
+    }
 }

@@ -6,8 +6,9 @@
 use tokio::time::Instant;
 
 use crate::error::{Result, TableError};
+use crate::last_rows::LastRow;
 use crate::progress::{Offsets, Position, Progress};
-use crate::resume::{Bounds, Comparison, LastRow, bounds, gap};
+use crate::resume::{Bounds, Comparison, bounds, gap};
 use crate::table::Table;
 use crate::worker::{FETCH_BYTES, POLL_TIME, STALL_TIME, Source, Worker};
 use milena_client::{Consumer, IsolationLevel, OffsetSpec};
@@ -127,23 +128,16 @@ impl Reader {
         let last_rows = worker
             .compare_last_rows(&self.source, &bounds, &self.read)
             .await?;
-        let has = |found| last_rows.values().any(|row| *row == found);
+        let is_replaced = last_rows.values().any(|row| *row == LastRow::Different);
         let is_shorter = |(index, position): (&i32, &Position)| {
             bounds
                 .get(index)
                 .is_some_and(|(_, end)| *end < position.next_offset)
         };
-        if self.read.partitions.iter().any(is_shorter) || has(LastRow::Different) {
+        if self.read.partitions.iter().any(is_shorter) || is_replaced {
             // The next session discards the buffer, and finds the gap if the table has lost rows too.
             return Err(TableError::Unavailable(
                 "the source no longer has records that were read from it".to_owned(),
-            ));
-        }
-        // Each session begins by comparing such a partition with the table's rows.
-        if self.compared_connections > 0 && has(LastRow::Absent) {
-            return Err(TableError::Unavailable(
-                "after a new connection, the topic must be compared with the table again"
-                    .to_owned(),
             ));
         }
         self.compared_connections = connections;
@@ -178,10 +172,10 @@ impl Reader {
 
     /// Notes records of one partition.
     pub(crate) fn note(&mut self, run: &[ConsumerRecord]) {
-        self.read.partitions.extend(
-            run.last()
-                .map(|last| (last.partition, Position::after(last))),
-        );
+        let partition = run.first().map(|first| first.partition);
+        if let Some(position) = partition.and_then(|index| self.read.partitions.get_mut(&index)) {
+            position.advance(run);
+        }
     }
 
     /// Moves `read` past the markers and aborted records that the consumer has skipped.

@@ -4,31 +4,20 @@
 
 use std::collections::BTreeMap;
 
-use tokio::time::Instant;
-
-use crate::digests::{Windows, offset_limit};
+use crate::digests::offset_limit;
 use crate::error::{Result, TableError};
+use crate::last_rows::{LastRow, LastRows};
 use crate::metadata::Metadata;
-use crate::progress::{Position, Progress, fingerprint, history};
+use crate::progress::{Position, Progress, history};
 use crate::table::Table;
-use crate::worker::{POLL_TIME, STALL_TIME, Source, Worker, stalled};
+use crate::windows::Windows;
+use crate::worker::{Source, Worker};
 use milena_client::{Consumer, IsolationLevel, OffsetSpec};
 use milena_registry::client::Transport;
 use milena_wire::model::{Offset, TopicId, TopicPartition};
 
 /// The first offset and the last stable offset of each partition.
 pub(crate) type Bounds = BTreeMap<i32, (i64, i64)>;
-
-/// What a partition has in the place of the table's last row.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum LastRow {
-    Equal,
-    Different,
-    /// No record, as after compaction, or the table knows no last row. Only its rows can then show a gap.
-    Absent,
-}
-
-pub(crate) type LastRows = BTreeMap<i32, LastRow>;
 
 /// The offsets and last records of a topic, with which a table's positions are compared.
 pub(crate) struct Comparison<'a> {
@@ -145,7 +134,6 @@ impl<T: Transport> Worker<T> {
             return Ok(());
         };
         let mut truncated = Windows::new();
-        let mut doubtful = Windows::new();
         for (index, position) in &mut progress.partitions {
             let Some(&(start, end)) = bounds.get(index) else {
                 continue;
@@ -155,38 +143,53 @@ impl<T: Transport> Worker<T> {
                 let name = TopicPartition::new(&*first.topic, *index);
                 self.require_stable(name).await?;
             }
-            let last_row = last_rows.get(index);
             // A log that has returned from a backup can reuse its leader epochs.
-            let replaced = position
-                .last_row
-                .filter(|_| last_row == Some(&LastRow::Different));
-            let replaced = replaced.map(|(offset, _)| format!("partition {index} was truncated: it has another record at offset {offset} than the table, or one after it that the table lacks"));
+            let replaced = (last_rows.get(index) == Some(&LastRow::Different)).then(|| {
+                format!("partition {index} was truncated: it has other records before offset {next} than the table")
+            });
             if let Some(gap) = gap(*index, next, (start, end)).or(replaced) {
                 accept(gap)?;
-                *position = Position::at(start);
-                truncated.extend((next >= start).then_some(((*index).into(), start..end)));
-            } else if last_row == Some(&LastRow::Absent) {
-                doubtful.insert((*index).into(), start..next);
+                if next < start {
+                    *position = Position::at(start);
+                } else {
+                    truncated.insert((*index).into(), start..end);
+                }
             }
         }
-        if !truncated.is_empty() {
-            // After an earlier gap, the table can have rows beyond its position.
-            let limit = offset_limit(table).await?;
-            for offsets in truncated.values_mut() {
-                offsets.end = limit.clamp(offsets.start, offsets.end.max(offsets.start));
-            }
+        if truncated.is_empty() {
+            return Ok(());
         }
-        truncated.extend(doubtful.clone());
-        let search = Box::pin(self.first_uncopied(&first.topic, table, truncated));
-        for (index, offset) in search.await? {
-            match doubtful.get(&index.into()) {
-                Some(offsets) if offset == offsets.end => continue,
-                Some(_) => accept(format!(
-                    "partition {index} was truncated: the table lacks its record at offset {offset}"
-                ))?,
-                None => {}
+        Box::pin(self.pass_truncations(&first.topic, truncated, (progress, table))).await
+    }
+
+    /// Moves each of these partitions to the first of its offsets that follows the table's records.
+    async fn pass_truncations(
+        &self,
+        topic: &str,
+        mut truncated: Windows,
+        (progress, table): (&mut Progress, &Table<'_>),
+    ) -> Result<()> {
+        // After an earlier gap, the table can have rows beyond its position.
+        let limit = offset_limit(table).await?;
+        for offsets in truncated.values_mut() {
+            offsets.end = limit.clamp(offsets.start, offsets.end.max(offsets.start));
+        }
+        let uncopied = self.first_uncopied(topic, table, truncated.clone()).await?;
+        for (index, offsets) in &mut truncated {
+            offsets.end = uncopied[&(*index as i32)];
+        }
+        let newest = self
+            .newest_records(topic, Windows::new(), truncated)
+            .await?;
+        for (index, offset) in uncopied {
+            let mut position = Position::at(offset);
+            if let (Some(newest), Some(before)) =
+                (newest.get(&index), progress.partitions.get(&index))
+            {
+                position.last_row = newest.last_row;
+                position.timestamp_max = newest.timestamp_max.max(before.timestamp_max);
             }
-            progress.partitions.insert(index, Position::at(offset));
+            progress.partitions.insert(index, position);
         }
         Ok(())
     }
@@ -224,75 +227,5 @@ impl<T: Transport> Worker<T> {
             }
         }
         Ok(false)
-    }
-
-    /// Compares each partition's last record before the position with the table's last row. Omits the
-    /// partitions that have no offset from that row on, as after retention.
-    pub(crate) async fn compare_last_rows(
-        &self,
-        source: &Source,
-        bounds: &Bounds,
-        progress: &Progress,
-    ) -> Result<LastRows> {
-        // The offsets after the row had only markers and aborted records when they were read.
-        let last_row = |name: &TopicPartition| {
-            let position = progress.partitions.get(&name.partition)?;
-            let row = position.last_row?;
-            let (start, end) = bounds.get(&name.partition)?;
-            let offsets = row.0.max(*start)..position.next_offset.min(*end);
-            (!offsets.is_empty()).then(|| (name.clone(), (offsets, row)))
-        };
-        let mut pending = BTreeMap::from_iter(source.partitions.iter().filter_map(last_row));
-        let is_comparable = |(index, position): &(&i32, &Position)| {
-            let first = position
-                .last_row
-                .map_or(position.next_offset - 1, |row| row.0);
-            bounds
-                .get(index)
-                .is_some_and(|(start, end)| (*start..*end).contains(&first))
-        };
-        let comparable = progress.partitions.iter().filter(is_comparable);
-        let mut results: LastRows = comparable
-            .map(|(index, _)| (*index, LastRow::Absent))
-            .collect();
-        let consumer = self.consumer("earliest", 16 << 10)?;
-        consumer.assign(pending.keys().cloned()).await?;
-        for (name, (offsets, _)) in &pending {
-            consumer.seek(name, Offset(offsets.start)).await?;
-        }
-        let mut deadline = Instant::now() + STALL_TIME;
-        while !pending.is_empty() {
-            for record in consumer.poll(POLL_TIME).await? {
-                let name = TopicPartition::new(&*record.topic, record.partition);
-                let expected = pending.get(&name);
-                if let Some((_, row)) =
-                    expected.filter(|(offsets, _)| offsets.contains(&record.offset.0))
-                {
-                    let found = if fingerprint(&record) == *row {
-                        LastRow::Equal
-                    } else {
-                        LastRow::Different
-                    };
-                    results.insert(record.partition, found);
-                }
-            }
-            for (name, (position, _)) in consumer.positions().await? {
-                let Some((offsets, _)) = pending.get_mut(&name) else {
-                    continue;
-                };
-                if position.0 > offsets.start {
-                    offsets.start = position.0;
-                    deadline = Instant::now() + STALL_TIME;
-                }
-                if offsets.is_empty() {
-                    pending.remove(&name);
-                    consumer.pause(&[name]).await?;
-                }
-            }
-            if Instant::now() > deadline {
-                return Err(stalled());
-            }
-        }
-        Ok(results)
     }
 }

@@ -2,12 +2,12 @@
 //!
 //! It compares a window of offsets at a time, so memory does not grow with the table.
 
-use crate::digests::{Row, Windows, at, table_rows, width_max};
+use crate::digests::{Row, at, table_rows, width_max};
 use crate::error::{Result, TableError};
 use crate::progress::Progress;
 use crate::resume::{Bounds, bounds, gap};
+use crate::windows::Windows;
 use crate::worker::{FETCH_BYTES, Worker};
-use milena_client::{ConfigResource, ConfigResourceType};
 use milena_registry::client::Transport;
 use milena_wire::model::TopicPartition;
 
@@ -67,7 +67,9 @@ impl<T: Transport> Worker<T> {
         let mut remaining = common_offsets(&bounds, &progress, &mut verdict);
         let mappings = table.mappings()?;
         let compared = remaining.clone();
-        let is_compacted = self.is_compacted(topic).await?;
+        let is_compacted = self.is_compacted(topic).await?.ok_or_else(|| {
+            TableError::Invalid("the comparison needs DescribeConfigs on the topic".to_owned())
+        })?;
         let step = width_max(&remaining, &mappings);
         let mut seen = 0;
         loop {
@@ -111,24 +113,6 @@ impl<T: Transport> Worker<T> {
         table_rows(&table, None, &mut count).await?;
         verdict.only_in_table += total - seen;
         Ok(verdict)
-    }
-
-    async fn is_compacted(&self, topic: &str) -> Result<bool> {
-        let described = self
-            .admin()
-            .describe_configs(vec![ConfigResource::new(ConfigResourceType::Topic, topic)])
-            .await?;
-        let entries = described
-            .into_values()
-            .next()
-            .transpose()?
-            .unwrap_or_default();
-        let policy = entries
-            .into_iter()
-            .find(|entry| entry.name == "cleanup.policy");
-        Ok(policy
-            .and_then(|entry| entry.value)
-            .is_some_and(|policy| policy.contains("compact")))
     }
 }
 

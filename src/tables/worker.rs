@@ -11,7 +11,9 @@ use crate::buffer::Memory;
 use crate::error::{Result, TableError};
 use crate::lake::Lake;
 use crate::progress::Offsets;
-use milena_client::{Admin, Client, Consumer, IsolationLevel, OffsetSpec};
+use milena_client::{
+    Admin, Client, ConfigResource, ConfigResourceType, Consumer, IsolationLevel, OffsetSpec,
+};
 use milena_registry::client::{Client as Registry, CodecCache, Decoder, Transport};
 use milena_wire::model::{ErrorCode, Offset, Timestamp, TopicPartition};
 
@@ -127,6 +129,25 @@ impl<T: Transport> Worker<T> {
                 "the topic does not exist".to_owned(),
             )),
         }
+    }
+
+    /// Returns `None` if the worker may not read the topic's configuration.
+    pub(crate) async fn is_compacted(&self, topic: &str) -> Result<Option<bool>> {
+        let resource = ConfigResource::new(ConfigResourceType::Topic, topic);
+        let described = self.admin().describe_configs(vec![resource]).await?;
+        let entries = match described.into_values().next().transpose() {
+            Err(error) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => {
+                return Ok(None);
+            }
+            entries => entries?.unwrap_or_default(),
+        };
+        let policy = entries
+            .into_iter()
+            .find(|entry| entry.name == "cleanup.policy");
+        let policy = policy.and_then(|entry| entry.value);
+        Ok(Some(
+            policy.is_some_and(|policy| policy.contains("compact")),
+        ))
     }
 
     /// Measures what follows `offsets` in a topic.

@@ -2,9 +2,10 @@
 
 use std::process::Command;
 
+use milena::client::ProducerRecord;
 use milena::testing::TestBroker;
 
-use crate::binary::Server;
+use crate::binary::{Server, wait_until};
 use crate::workspace::{Outcome, Workspace};
 
 const SYNC: &str = "tables sync t --warehouse lake --until-end";
@@ -35,6 +36,23 @@ impl Site {
         self.workspace.write("lines", lines);
         self.run(&format!("produce {topic} lines")).expect(0, &[]);
     }
+
+    /// Writes a record to `t` for each key and timestamp.
+    fn produce_keys(&self, records: &[(&str, i64)]) {
+        let line = |(key, timestamp): &(&str, i64)| {
+            format!(r#"{{"key": "{key}", "value": "v", "timestamp": {timestamp}}}"#)
+        };
+        self.workspace.write(
+            "records",
+            Vec::from_iter(records.iter().map(line)).join("\n"),
+        );
+        self.run("produce t records --input json").expect(0, &[]);
+    }
+
+    fn recreate(&self, settings: &[(&str, &str)]) {
+        self.run("topics delete t --yes").expect(0, &[]);
+        self.broker.topic_with("t", 1, settings);
+    }
 }
 
 #[test]
@@ -61,8 +79,7 @@ fn a_recreated_topic_stops_only_its_own_table_and_fails_the_comparison() {
     site.broker.topic("u", 2);
     site.produce("t", "a\nb\n");
     site.run(SYNC).expect(0, &[]);
-    site.run("topics delete t --yes").expect(0, &[]);
-    site.broker.topic("t", 1);
+    site.recreate(&[]);
     site.produce("t", "x\ny\nz\n");
     site.produce("u", "a\n");
     site.run("tables sync [tu] --warehouse lake --until-end")
@@ -95,8 +112,7 @@ fn a_copy_that_lacks_the_newest_rows_counts_as_truncated() {
     let copied = site.run("consume t -e --output json").expect(0, &[]).stdout;
     site.produce("t", "c\n");
     site.run(SYNC).expect(0, &[]);
-    site.run("topics delete t --yes").expect(0, &[]);
-    site.broker.topic("t", 1);
+    site.recreate(&[]);
     site.workspace.write("copied", copied);
     site.run("produce t copied --input json").expect(0, &[]);
     site.run(SYNC).expect(1, &["partition 0 was truncated"]);
@@ -113,8 +129,7 @@ fn the_records_that_have_replaced_lost_ones_reach_the_table() {
     let copied = site.run("consume t -e --output json").expect(0, &[]).stdout;
     site.produce("t", &"lost\n".repeat(400));
     site.run(SYNC).expect(0, &[]);
-    site.run("topics delete t --yes").expect(0, &[]);
-    site.broker.topic("t", 1);
+    site.recreate(&[]);
     site.workspace.write("copied", copied);
     site.run("produce t copied --input json").expect(0, &[]);
     site.produce("t", &"new\n".repeat(450));
@@ -133,8 +148,7 @@ fn a_second_truncation_is_noticed_before_the_table_has_a_new_row() {
         backups.push(site.run("consume t -e --output json").expect(0, &[]).stdout);
     }
     let restore = |backup: &str| {
-        site.run("topics delete t --yes").expect(0, &[]);
-        site.broker.topic("t", 1);
+        site.recreate(&[]);
         site.workspace.write("backup", backup);
         site.run("produce t backup --input json").expect(0, &[]);
     };
@@ -144,9 +158,57 @@ fn a_second_truncation_is_noticed_before_the_table_has_a_new_row() {
     restore(&backups[0]);
     site.produce("t", "x\ny\nz\n");
     site.run(SYNC)
-        .expect(1, &["the table lacks its record at offset 1"]);
+        .expect(1, &["it has other records before offset 3"]);
     site.run(&format!("{SYNC} --skip-gaps"))
         .expect(0, &["committed 3 rows"]);
+}
+
+#[tokio::test]
+async fn a_truncation_is_noticed_if_an_aborted_record_has_replaced_the_last_row() {
+    // Only in a compacted topic must the replacing record be newer than the rows.
+    for (policy, timestamp) in [("delete", 1), ("compact", 4)] {
+        let site = Site::new(&[]);
+        let settings = [("cleanup.policy", policy), ("retention.ms", "-1")];
+        site.recreate(&settings);
+        for records in [&[("a", 1)][..], &[("b", 2), ("c", 3)]] {
+            site.produce_keys(records);
+            site.run(SYNC).expect(0, &[]);
+        }
+        site.recreate(&settings);
+        site.produce_keys(&[("a", 1), ("x", timestamp)]);
+        let client = site.broker.client(&[]).unwrap();
+        let producer = client.producer(&[("transactional.id", "id")]).unwrap();
+        producer.init_transactions().await.unwrap();
+        producer.begin_transaction().unwrap();
+        let aborted = ProducerRecord::new("aborted").key("c");
+        producer.send("t", aborted).await.unwrap();
+        producer.abort_transaction().await.unwrap();
+        site.produce_keys(&[("y", 5)]);
+        site.run(SYNC).expect(1, &["partition 0 was truncated"]);
+        site.run(&format!("{SYNC} --skip-gaps"))
+            .expect(0, &["committed 2 rows"]);
+    }
+}
+
+#[test]
+fn a_table_whose_last_record_was_compacted_continues_without_reading_its_rows() {
+    let site = Site::new(&[("log.cleaner.backoff.ms", "20")]);
+    site.recreate(&[
+        ("cleanup.policy", "compact"),
+        ("min.cleanable.dirty.ratio", "0"),
+        ("segment.ms", "1"),
+    ]);
+    site.produce_keys(&[("newest", 9), ("replaced", 1)]);
+    site.run(SYNC).expect(0, &["committed 2 rows"]);
+    let mut timestamps = (1..).map(|seconds| seconds * 1000);
+    wait_until("compaction", || {
+        site.produce_keys(&[("replaced", timestamps.next()?)]);
+        let records = site.run("consume t -e --output json").expect(0, &[]).stdout;
+        (!records.contains(r#""offset":1,"#)).then_some(())
+    });
+    // Another engine may have changed the rows in any way.
+    std::fs::remove_dir_all(site.workspace.path("lake/t/data")).unwrap();
+    site.run(SYNC).expect(0, &["committed"]);
 }
 
 #[test]

@@ -60,7 +60,7 @@ def returning_source(node: harness.Milena) -> None:
             wait_until("the worker commits again", lambda worker=worker: "committed 30 rows" in worker.output())
             equal(values(topic), [*range(10), *range(100, 130)])
         else:
-            wait_until("the table stops", lambda worker=worker: "it has another record at offset 19" in worker.output())
+            wait_until("the table stops", lambda worker=worker: "it has other records before offset 20" in worker.output())
             equal(values(topic), list(range(20)))
         worker.kill()
 
@@ -98,7 +98,7 @@ def run() -> None:
         has(sync(node, status=1), "it ends at offset 200, and the table at offset 210", "--skip-gaps")
         # These records have the leader epoch of the lost ones.
         produce(node, range(300, 320))
-        has(sync(node, status=1), "it has another record at offset 209", "--skip-gaps")
+        has(sync(node, status=1), "it has other records before offset 210", "--skip-gaps")
         has(milena(node, "tables", "verify", "moving", *LAKE, status=1), "200 equal, 10 different")
         has(sync(node, "--skip-gaps"), "warning: moving: partition 0 was truncated")
         equal(values(), [*range(210), *range(300, 320)])
