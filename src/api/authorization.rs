@@ -16,7 +16,9 @@ use crate::connection::IN_PROCESS;
 use milena_metadata::Image;
 use milena_security::authorizer::Rule;
 use milena_security::identity::Groups;
-use milena_security::{AclOperation, Action, Authorizer, Principal, StandardAuthorizer};
+use milena_security::{
+    AclOperation, Action, Authorizer, Principal, ResourceType, StandardAuthorizer,
+};
 use milena_telemetry::warnings::RateLimitedWarnings;
 
 const LOGGER: &str = module_path!();
@@ -37,8 +39,8 @@ pub(crate) fn is_mirror(principal: &Principal, host: &str) -> bool {
     (&*principal.kind, &*principal.name) == MIRROR && host == IN_PROCESS
 }
 
-/// Returns the principal that writes Iceberg tables. It may read every topic, configuration and
-/// schema, but only through in-process connections.
+/// Returns the principal that writes Iceberg tables. It may read every topic with its configuration,
+/// and every schema, but only through in-process connections.
 pub fn tables_principal() -> Principal {
     Principal {
         kind: TABLES.0.into(),
@@ -50,8 +52,9 @@ fn is_read_for_tables(action: &Action<'_>) -> bool {
     (&*action.principal.kind, &*action.principal.name) == TABLES
         && action.host == IN_PROCESS
         && matches!(
-            action.operation,
-            AclOperation::Read | AclOperation::Describe | AclOperation::DescribeConfigs
+            (action.operation, action.resource),
+            (AclOperation::Read | AclOperation::Describe, _)
+                | (AclOperation::DescribeConfigs, ResourceType::Topic)
         )
 }
 
@@ -210,5 +213,26 @@ impl Authorization {
                  {resource}:LITERAL:{name} for request = {request} based on rule {rule}"
             ),
         );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tables_may_read_only_the_configuration_of_topics_and_only_in_process() {
+        let may_read = |host, resource| {
+            is_read_for_tables(&Action {
+                principal: &tables_principal(),
+                host,
+                operation: AclOperation::DescribeConfigs,
+                resource,
+                name: "name",
+            })
+        };
+        assert!(may_read(IN_PROCESS, ResourceType::Topic));
+        assert!(!may_read(IN_PROCESS, ResourceType::Cluster));
+        assert!(!may_read("127.0.0.1", ResourceType::Topic));
     }
 }

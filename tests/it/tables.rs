@@ -192,7 +192,12 @@ async fn a_truncation_is_noticed_if_an_aborted_record_has_replaced_the_last_row(
 
 #[test]
 fn a_table_whose_last_record_was_compacted_continues_without_reading_its_rows() {
-    let site = Site::new(&[("log.cleaner.backoff.ms", "20")]);
+    let authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+    let site = Site::new(&[
+        ("allow.everyone.if.no.acl.found", "true"),
+        ("authorizer.class.name", authorizer),
+        ("log.cleaner.backoff.ms", "20"),
+    ]);
     site.recreate(&[
         ("cleanup.policy", "compact"),
         ("min.cleanable.dirty.ratio", "0"),
@@ -208,6 +213,20 @@ fn a_table_whose_last_record_was_compacted_continues_without_reading_its_rows() 
     });
     // Another engine may have changed the rows in any way.
     std::fs::remove_dir_all(site.workspace.path("lake/t/data")).unwrap();
+    let mut copy = site.workspace.command("cp", "-r lake lake-before");
+    assert!(copy.status().unwrap().success());
+    site.run(SYNC).expect(0, &["committed"]);
+
+    // A worker that may not read the cleanup policy assumes compaction.
+    std::fs::remove_dir_all(site.workspace.path("lake")).unwrap();
+    std::fs::rename(
+        site.workspace.path("lake-before"),
+        site.workspace.path("lake"),
+    )
+    .unwrap();
+    site.run("acls --add --allow-principal User:ANONYMOUS --operation Read --topic t")
+        .expect(0, &[]);
+    site.run(VERIFY).expect(3, &["needs DescribeConfigs"]);
     site.run(SYNC).expect(0, &["committed"]);
 }
 
