@@ -82,7 +82,7 @@ use milena_replication::{
     WriteOutcome,
 };
 use milena_storage::LogReader;
-use milena_wire::model::{LOST_DIRECTORY, Moment, Offset, TopicPartition};
+use milena_wire::model::{LOST_DIRECTORY, LeaderEpoch, Moment, Offset, TopicPartition};
 
 /// A delayed request, with the reply to send if it succeeds.
 enum Caller {
@@ -144,6 +144,7 @@ pub struct PartitionActor {
     awaited_skip: Option<Box<AwaitedSkip>>,
     /// The partition epoch in which a higher leader epoch was last requested.
     skip_requested_in: Option<i32>,
+    epoch_floor: LeaderEpoch,
     timer: DeadlineTimer,
     _watch: PanicWatch,
 }
@@ -171,6 +172,8 @@ pub struct PartitionParts {
     /// The newest image that the partition hosts have received.
     pub latest_image: Arc<ArcSwap<Image>>,
     pub tiering: Arc<Tiering>,
+    /// The lowest epoch in which this replica may lead.
+    pub epoch_floor: LeaderEpoch,
     pub watch: PanicWatch,
 }
 
@@ -206,6 +209,7 @@ impl PartitionActor {
             throttles: parts.throttles,
             latest_image: parts.latest_image,
             tiering: parts.tiering,
+            epoch_floor: parts.epoch_floor,
             tiered: None,
             mirror: None,
             gap_guard: None,

@@ -34,8 +34,8 @@ pub fn seconds_since_2026(time: Timestamp) -> i64 {
     (time.0 / 1_000 - 1_767_225_600).max(0)
 }
 
-/// Returns the lowest leader epoch after a recovery at `now`.
-fn epoch_floor(image: &Image, now: Timestamp) -> i32 {
+/// Returns the lowest leader epoch after a recovery, or after a return to a backup, at `now`.
+pub fn epoch_floor(image: &Image, now: Timestamp) -> i32 {
     let recoveries = (image.version / INDEX_GAP + 1) as i64;
     (recoveries * i64::from(EPOCH_GAP) + seconds_since_2026(now)).min(EPOCH_FLOOR_MAX) as i32
 }

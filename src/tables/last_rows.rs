@@ -31,9 +31,10 @@ fn compare(position: &Position, newest: &Position) -> Option<LastRow> {
     if newest.last_row == position.last_row {
         Some(LastRow::Equal)
     } else {
+        let has_later_epoch = (0..newest.leader_epoch).contains(&position.leader_epoch);
+        let is_newer = has_later_epoch || newest.timestamp_max > position.timestamp_max;
         // The offsets after the last row had only markers and aborted records when they were read.
-        (offset(newest) >= offset(position) || newest.timestamp_max > position.timestamp_max)
-            .then_some(LastRow::Different)
+        (is_newer || offset(newest) >= offset(position)).then_some(LastRow::Different)
     }
 }
 

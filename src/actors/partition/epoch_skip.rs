@@ -1,9 +1,12 @@
-//! Raises a leader epoch that is below the last epoch of a replica's log.
+//! Raises a leader epoch that may have been used before.
 //!
-//! That happens when a log is older than its metadata: an operator has moved the directory into a
+//! A log can have later epochs than its metadata: an operator has moved the directory into a
 //! new topic, or a quorum recovery has lost elections. Epochs cannot decrease along a log, so all
 //! leaders would write the same one, and replicas could diverge unnoticed. Such a replica therefore
 //! asks the controller to skip the epochs of its log, and does not lead in the meantime.
+//!
+//! A node that is started with the hold may have returned from a backup. Its leaders skip the epochs
+//! that were issued since, so that clients notice the truncation.
 
 use actix::prelude::*;
 
@@ -36,7 +39,7 @@ impl Handler<SkipEpoch> for PartitionActor {
             && partition.leader_epoch < used
             && self.skip_requested_in != Some(partition.partition_epoch)
         {
-            self.request_skip(used, partition.partition_epoch, ctx);
+            self.request_skip(epoch_beyond(used), partition.partition_epoch, ctx);
         }
     }
 }
@@ -47,10 +50,15 @@ pub(super) struct AwaitedSkip {
     config: PartitionConfig,
 }
 
-/// Returns the last epoch of the log, if it is above the leader epoch.
-pub(super) fn epoch_ahead(log: &LogReader, assignment: &Assignment) -> Option<LeaderEpoch> {
-    log.latest_epoch()
-        .filter(|last| *last > assignment.leader_epoch)
+/// Returns the epoch to which the partition must skip, if any.
+pub(super) fn needed_epoch(
+    log: &LogReader,
+    floor: LeaderEpoch,
+    assignment: &Assignment,
+) -> Option<LeaderEpoch> {
+    let is_ahead = |epoch: &LeaderEpoch| *epoch > assignment.leader_epoch;
+    let beyond_log = log.latest_epoch().filter(is_ahead).map(epoch_beyond);
+    beyond_log.max(Some(floor).filter(is_ahead))
 }
 
 impl PartitionActor {
@@ -67,11 +75,18 @@ impl PartitionActor {
         let role = Role::Leader;
         let may_ask = assignment.leader != BrokerId::NONE
             && self.partition.leadership() != Leadership { role, epoch };
-        let Some(last) = epoch_ahead(&self.reader, &assignment).filter(|_| may_ask) else {
+        let leads = assignment.leader == self.partition.broker();
+        let floor = if leads {
+            self.epoch_floor
+        } else {
+            LeaderEpoch::NONE
+        };
+        let Some(needed) = needed_epoch(&self.reader, floor, &assignment).filter(|_| may_ask)
+        else {
             return assignment;
         };
-        self.request_skip(last, assignment.partition_epoch, ctx);
-        if assignment.leader != self.partition.broker() {
+        self.request_skip(needed, assignment.partition_epoch, ctx);
+        if !leads {
             return assignment;
         }
         let waiting = without_leader(assignment.clone());
@@ -79,14 +94,19 @@ impl PartitionActor {
         waiting
     }
 
-    fn request_skip(&mut self, used: LeaderEpoch, partition_epoch: i32, ctx: &mut Context<Self>) {
+    fn request_skip(
+        &mut self,
+        leader_epoch: LeaderEpoch,
+        partition_epoch: i32,
+        ctx: &mut Context<Self>,
+    ) {
         log::info!(
-            "{}: requesting a higher leader epoch, because stored data has epoch {used}",
+            "{}: requesting the leader epoch {leader_epoch}, because lower ones may have been used",
             self.name
         );
         self.skip_requested_in = Some(partition_epoch);
         let change = IsrChange {
-            leader_epoch: epoch_beyond(used),
+            leader_epoch,
             partition_epoch,
             isr: Vec::new(),
         };
@@ -102,7 +122,7 @@ impl PartitionActor {
             .take_if(|it| it.assignment.partition_epoch == partition_epoch)
         {
             log::warn!(
-                "{}: the controller did not raise the leader epoch above that of the log, so replicas can diverge; if the controllers run an earlier release, upgrade them, and then restart this broker",
+                "{}: the controller did not skip the leader epochs that may have been used, so replicas can diverge; if the controllers run an earlier release, upgrade them, and then restart this broker",
                 self.name
             );
             self.assign(awaited.assignment, awaited.config, ctx);

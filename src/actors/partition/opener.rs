@@ -10,7 +10,7 @@ use actix::prelude::*;
 use arc_swap::ArcSwap;
 
 use super::config_cache::{ConfigCache, TopicConfig};
-use super::epoch_skip::epoch_ahead;
+use super::epoch_skip::needed_epoch;
 use super::isr_changes::IsrChanges;
 use super::lookup::find;
 use super::messages::PartitionKey;
@@ -34,6 +34,7 @@ use crate::runtime::panic_watch::{OnPanic, PanicWatch};
 use crate::runtime::probe::{self, Event, Point};
 use crate::runtime::unfinished::Finished;
 use crate::tiering::Tiering;
+use milena_metadata::recovery::epoch_floor;
 use milena_metadata::{Image, PartitionImage};
 use milena_replication::data_loss::OtherReplicas;
 use milena_replication::log_location::OfflineReason;
@@ -493,7 +494,8 @@ impl PartitionOpener {
         let LogLoader { dir, name, .. } = site.log;
         let restored_from = site.log.restored_from;
         let rules = site.metadata.config;
-        let (assignment, reassign) = first_assignment(&log, site.metadata);
+        let epoch_floor = self.epoch_floor();
+        let (assignment, reassign) = first_assignment(&log, epoch_floor, site.metadata);
         let committed = loaded.stored.high_watermark;
         let now = self.clock.now();
         let mut machine = machine::load(&mut log, self.broker, assignment, rules, committed, now);
@@ -525,6 +527,7 @@ impl PartitionOpener {
             throttles: Arc::clone(&self.throttles),
             latest_image: Arc::clone(&self.latest_image),
             tiering: Arc::clone(&self.tiering),
+            epoch_floor,
             watch: watch("partition"),
         };
         let partition = PartitionActor::new(parts).start();
@@ -554,6 +557,15 @@ impl PartitionOpener {
             dirs: Arc::clone(&self.dirs),
         }
     }
+
+    /// A node stores a requested hold only after it has opened the partitions of its first image.
+    fn epoch_floor(&self) -> LeaderEpoch {
+        if self.tiering.hold().is_requested() {
+            LeaderEpoch(epoch_floor(&self.latest_image.load(), self.clock.wall()))
+        } else {
+            LeaderEpoch::NONE
+        }
+    }
 }
 
 /// Returns the number of partitions per job. After a clean shutdown each takes a few microseconds,
@@ -579,9 +591,13 @@ fn config(rules: &TopicConfig, partition: &PartitionImage) -> PartitionConfig {
 
 /// Returns the assignment with which a replica starts, and the message that must follow. A replica
 /// takes its role only after it has compared its log with the tier and with the leader epoch.
-fn first_assignment(log: &Log, metadata: Reassign) -> (Assignment, Option<Reassign>) {
+fn first_assignment(
+    log: &Log,
+    epoch_floor: LeaderEpoch,
+    metadata: Reassign,
+) -> (Assignment, Option<Reassign>) {
     let is_plain = metadata.tier.is_none() && metadata.mirror.is_none();
-    if is_plain && epoch_ahead(&log.reader(), &metadata.assignment).is_none() {
+    if is_plain && needed_epoch(&log.reader(), epoch_floor, &metadata.assignment).is_none() {
         return (metadata.assignment, None);
     }
     (without_leader(metadata.assignment.clone()), Some(metadata))

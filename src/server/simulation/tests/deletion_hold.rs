@@ -357,3 +357,30 @@ fn a_lifted_hold_returns_only_with_a_start_that_has_the_setting() {
         assert_health(&simulation, &[("[deletion-hold]", false)]).await;
     });
 }
+
+#[test]
+fn each_restore_with_the_hold_leads_in_an_epoch_that_was_never_used() {
+    Simulation::run(7, async |simulation| {
+        let mut site = Site::new(simulation.clone()).await;
+        site.broker.create_topic("local", 1, &[]).await.unwrap();
+        let backup = site.back_up().await;
+        let epochs = |site: &Site| {
+            let image = site.broker.image();
+            ["letters", "local"].map(|topic| image.topic(topic).unwrap().partitions[0].leader_epoch)
+        };
+        for host in ["second", "third"] {
+            site.restart().await;
+            simulation.pass(SETTLE).await;
+            let used = epochs(&site);
+            site.node.kill().await;
+            site = Site::of(&simulation, &site.store, (host, &backup), &[HELD]).await;
+            simulation.pass(SETTLE).await;
+            let new = epochs(&site);
+            assert!(
+                new[0] > used[0] && new[1] > used[1],
+                "{new:?} after {used:?}"
+            );
+            write(&simulation, &site.broker.partition("local", 0), 0..1).await;
+        }
+    });
+}

@@ -1,5 +1,6 @@
 """A table from Apache Kafka continues in a promoted mirror, stops at a truncation, and can be in Google's and Azure's stores."""
 
+import json
 import pathlib
 import shutil
 import time
@@ -63,6 +64,30 @@ def returning_source(node: harness.Milena) -> None:
             wait_until("the table stops", lambda worker=worker: "it has other records before offset 20" in worker.output())
             equal(values(topic), list(range(20)))
         worker.kill()
+
+
+def replayed_source(node: harness.Milena) -> None:
+    """Only the leader epoch shows this truncation, because the record of the last row returns unchanged."""
+    now = int(time.time() * 1000)
+
+    def replay(*numbers: int) -> None:
+        records = "".join(json.dumps({"value": number, "timestamp": now}) + "\n" for number in numbers)
+        milena(node, "produce", "replayed", "--input", "json", stdin=records)
+
+    sync = ["tables", "sync", "replayed", *LAKE, "--until-end"]
+    milena(node, "topics", "create", "replayed", "-p", "1")
+    replay(0)
+    node.stop()
+    shutil.copytree(node.data_dir, "backup")
+    node.start()
+    replay(1, 2)
+    has(milena(node, *sync), "committed 3 rows")
+    node.overrides.append("milena.deletion.hold=true")
+    restore(node)
+    node.overrides.pop()
+    replay(100, 2, 3)
+    has(milena(node, *sync, status=1), "truncation", "--skip-gaps")
+    equal(values("replayed"), [0, 1, 2])
 
 
 def run() -> None:
@@ -136,6 +161,9 @@ def run() -> None:
 
     with check("a running worker notices a restored source that has grown past its position in the same leader epoch"):
         returning_source(node)
+
+    with check("a restore with the hold stops a table although the topic has its last row again"):
+        replayed_source(node)
 
     with check("a table can be in Google Cloud Storage"):
         store = GoogleStorageMock(pathlib.Path("google").absolute())
