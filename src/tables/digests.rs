@@ -23,6 +23,8 @@ pub(crate) struct Row {
     /// The partition and the offset.
     pub place: (i64, i64),
     pub digest: u64,
+    /// Set only for a record.
+    pub leader_epoch: i32,
 }
 
 /// Adds up the columns of some rows.
@@ -113,6 +115,7 @@ impl<T: Transport> Worker<T> {
         let mut rows = Vec::new();
         while let Some(records) = reader.poll().await? {
             let mut batch = Batch::new(layout);
+            let mut bound = Vec::new();
             for record in records {
                 for builder in &mut builders {
                     match builder.build(&record, layout.leaves.len()).await {
@@ -124,17 +127,22 @@ impl<T: Transport> Worker<T> {
                         }
                         result => result?,
                     }
+                    let row = Row {
+                        place: (record.partition.into(), record.offset.0),
+                        digest: 0,
+                        leader_epoch: record.leader_epoch.0,
+                    };
                     match builder.bind(layout) {
-                        Some((binding, tape, start)) => batch.append(layout, binding, tape, start),
-                        None => rows.push(Row {
-                            place: (record.partition.into(), record.offset.0),
-                            ..Row::default()
-                        }),
+                        Some((binding, tape, start)) => {
+                            batch.append(layout, binding, tape, start);
+                            bound.push(row);
+                        }
+                        None => rows.push(row),
                     }
                 }
             }
             let start = rows.len();
-            rows.resize(start + batch.rows as usize, Row::default());
+            rows.append(&mut bound);
             for (leaf, column) in layout.leaves.iter().zip(&batch.columns) {
                 digester.add(leaf, column, &mut rows[start..]);
             }

@@ -3,7 +3,7 @@
 
 use crate::digests::{Row, at, table_rows, width_max};
 use crate::error::Result;
-use crate::progress::Offsets;
+use crate::progress::{Offsets, Progress};
 use crate::table::Table;
 use crate::windows::{WIDTH_MIN, Windows, take_last};
 use crate::worker::{FETCH_BYTES, Worker};
@@ -12,10 +12,11 @@ use milena_registry::client::Transport;
 impl<T: Transport> Worker<T> {
     /// Returns for each range the offset of the record after the last one that the table has, or else
     /// its end. Earlier records can lack rows because of compaction, or because an engine has erased them.
+    /// A record of a later leader epoch only repeats a row, so it says nothing about those before it.
     pub(crate) async fn first_uncopied(
         &self,
         topic: &str,
-        table: &Table<'_>,
+        (progress, table): (&Progress, &Table<'_>),
         mut remaining: Windows,
     ) -> Result<Offsets> {
         let mut found = Offsets::new();
@@ -43,22 +44,24 @@ impl<T: Transport> Worker<T> {
             let stored = table_rows(table, Some(&windows), &mut |_| {}).await?;
             for rows in read.chunk_by(|one, next| one.place.0 == next.place.0) {
                 let partition = rows[0].place.0;
-                let copied = after_last_stored(rows, &stored);
-                let lacking = rows.get(copied.unwrap_or(0));
-                found.extend(lacking.map(|row| (partition as i32, row.place.1)));
-                if copied.is_some() {
-                    remaining.remove(&partition);
+                let position = progress.partitions[&(partition as i32)];
+                // A record has a row for each mapping.
+                for forms in rows.chunk_by(|one, next| one.place == next.place).rev() {
+                    if !is_stored(forms, &stored) {
+                        found.insert(partition as i32, forms[0].place.1);
+                    } else if !position.precedes(forms[0].leader_epoch) {
+                        remaining.remove(&partition);
+                        break;
+                    }
                 }
             }
         }
     }
 }
 
-/// Returns the index after the last of the records that is stored with any of the mappings.
-fn after_last_stored(read: &[Row], stored: &[Row]) -> Option<usize> {
-    let last = read.iter().rfind(|form| {
-        let mut rows = at(stored, form.place).iter();
-        rows.any(|row| row.digest == form.digest)
-    })?;
-    Some(read.partition_point(|form| form.place <= last.place))
+fn is_stored(forms: &[Row], stored: &[Row]) -> bool {
+    let rows = at(stored, forms[0].place);
+    forms
+        .iter()
+        .any(|form| rows.iter().any(|row| row.digest == form.digest))
 }

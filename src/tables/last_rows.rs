@@ -19,6 +19,8 @@ const FETCH_BYTES: usize = 16 << 10;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LastRow {
     Equal,
+    /// Equal, but written again in a later leader epoch, so the records before it can differ.
+    Repeated,
     Different,
 }
 
@@ -28,10 +30,14 @@ pub(crate) type LastRows = BTreeMap<i32, LastRow>;
 /// Returns `None` if the record can be one that was copied before the last row.
 fn compare(position: &Position, newest: &Position) -> Option<LastRow> {
     let offset = |position: &Position| position.last_row.map(|(offset, _)| offset);
+    let has_later_epoch = position.precedes(newest.leader_epoch);
     if newest.last_row == position.last_row {
-        Some(LastRow::Equal)
+        Some(if has_later_epoch {
+            LastRow::Repeated
+        } else {
+            LastRow::Equal
+        })
     } else {
-        let has_later_epoch = (0..newest.leader_epoch).contains(&position.leader_epoch);
         let is_newer = has_later_epoch || newest.timestamp_max > position.timestamp_max;
         // The offsets after the last row had only markers and aborted records when they were read.
         (is_newer || offset(newest) >= offset(position)).then_some(LastRow::Different)

@@ -138,6 +138,11 @@ impl Position {
         }
     }
 
+    /// Whether the table's records are known to be from earlier leader epochs than this one.
+    pub(crate) fn precedes(&self, leader_epoch: i32) -> bool {
+        (0..leader_epoch).contains(&self.leader_epoch)
+    }
+
     /// Moves past the next records of the partition.
     pub(crate) fn advance(&mut self, run: &[ConsumerRecord]) {
         if let Some(last) = run.last() {

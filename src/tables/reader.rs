@@ -128,7 +128,7 @@ impl Reader {
         let last_rows = worker
             .compare_last_rows(&self.source, &bounds, &self.read)
             .await?;
-        let is_replaced = last_rows.values().any(|row| *row == LastRow::Different);
+        let is_replaced = last_rows.values().any(|row| *row != LastRow::Equal);
         let is_shorter = |(index, position): (&i32, &Position)| {
             bounds
                 .get(index)

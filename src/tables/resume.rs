@@ -50,8 +50,8 @@ pub(crate) fn gap(index: i32, next: i64, (start, end): (i64, i64)) -> Option<Str
     }
 }
 
-fn has_equal(last_rows: &LastRows) -> bool {
-    last_rows.values().any(|row| *row == LastRow::Equal)
+fn has_last_row(last_rows: &LastRows) -> bool {
+    last_rows.values().any(|row| *row != LastRow::Different)
 }
 
 /// Compares pairs of a cluster id and a topic id. A topic keeps its id in a restored cluster, and old
@@ -79,7 +79,7 @@ impl<T: Transport> Worker<T> {
         // A mirror has another id.
         let is_copy = !is_same
             && has_partitions
-            && (has_equal(&last_rows)
+            && (has_last_row(&last_rows)
                 || self
                     .has_earlier_rows(source, bounds, table.metadata())
                     .await?);
@@ -144,7 +144,10 @@ impl<T: Transport> Worker<T> {
                 self.require_stable(name).await?;
             }
             // A log that has returned from a backup can reuse its leader epochs.
-            let replaced = (last_rows.get(index) == Some(&LastRow::Different)).then(|| {
+            let is_replaced = last_rows
+                .get(index)
+                .is_some_and(|row| *row != LastRow::Equal);
+            let replaced = is_replaced.then(|| {
                 format!("partition {index} was truncated: it has other records before offset {next} than the table")
             });
             if let Some(gap) = gap(*index, next, (start, end)).or(replaced) {
@@ -174,7 +177,9 @@ impl<T: Transport> Worker<T> {
         for offsets in truncated.values_mut() {
             offsets.end = limit.clamp(offsets.start, offsets.end.max(offsets.start));
         }
-        let uncopied = self.first_uncopied(topic, table, truncated.clone()).await?;
+        let uncopied = self
+            .first_uncopied(topic, (progress, table), truncated.clone())
+            .await?;
         for (index, offsets) in &mut truncated {
             offsets.end = uncopied[&(*index as i32)];
         }
@@ -222,7 +227,7 @@ impl<T: Transport> Worker<T> {
     ) -> Result<bool> {
         for earlier in history(metadata) {
             let last_rows = self.compare_last_rows(source, bounds, &earlier).await?;
-            if has_equal(&last_rows) {
+            if has_last_row(&last_rows) {
                 return Ok(true);
             }
         }

@@ -86,8 +86,10 @@ def replayed_source(node: harness.Milena) -> None:
     restore(node)
     node.overrides.pop()
     replay(100, 2, 3)
-    has(milena(node, *sync, status=1), "truncation", "--skip-gaps")
+    has(milena(node, *sync, status=1), "was truncated", "--skip-gaps")
     equal(values("replayed"), [0, 1, 2])
+    milena(node, *sync, "--skip-gaps")
+    equal(values("replayed"), [0, 1, 2, 2, 3, 100])
 
 
 def run() -> None:
