@@ -34,8 +34,8 @@ pub fn seconds_since_2026(time: Timestamp) -> i64 {
     (time.0 / 1_000 - 1_767_225_600).max(0)
 }
 
-/// Returns the lowest leader epoch after a recovery, or after a return to a backup, at `now`.
-pub fn epoch_floor(image: &Image, now: Timestamp) -> i32 {
+/// Returns the lowest leader epoch after a recovery at `now`.
+fn epoch_floor(image: &Image, now: Timestamp) -> i32 {
     let recoveries = (image.version / INDEX_GAP + 1) as i64;
     (recoveries * i64::from(EPOCH_GAP) + seconds_since_2026(now)).min(EPOCH_FLOOR_MAX) as i32
 }
@@ -48,15 +48,26 @@ fn recovered_epoch(epoch: i32, floor: i32) -> i32 {
     }
 }
 
-/// Returns the leader epoch of a new partition, which is 0 until the first recovery.
+/// Returns the lowest epoch in which a partition may be led, if `image` may come from a backup.
+pub fn epoch_after_restore(image: &Image, epoch: LeaderEpoch, now: Timestamp) -> LeaderEpoch {
+    let recovered = recovered_epoch(epoch.0, epoch_floor(image, now));
+    LeaderEpoch(recovered.min(EPOCH_FLOOR_MAX as i32))
+}
+
+/// Returns the leader epoch of a new or undeleted partition, which is 0 until the metadata has
+/// returned to an older state.
 ///
 /// Lost entries may have created the same partition, and its log can be taken back. Replicas detect
 /// no divergence while the leader epoch is below that of their logs.
 pub(crate) fn initial_leader_epoch(image: &Image) -> i32 {
-    if image.version < INDEX_GAP {
-        return 0;
-    }
-    (image.next_producer_id / PRODUCER_IDS_PER_EPOCH).clamp(0, EPOCH_FLOOR_MAX) as i32
+    let after_recovery = if image.version < INDEX_GAP {
+        0
+    } else {
+        image.next_producer_id / PRODUCER_IDS_PER_EPOCH
+    };
+    // A start with the hold stores only this total, which grows with the time too.
+    let after_restore = schema_ids::skipped(image).into();
+    after_recovery.max(after_restore).min(EPOCH_FLOOR_MAX) as i32
 }
 
 /// Returns records that keep the epochs of a deleted topic's copies while its leader epochs rise.

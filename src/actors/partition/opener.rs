@@ -34,7 +34,7 @@ use crate::runtime::panic_watch::{OnPanic, PanicWatch};
 use crate::runtime::probe::{self, Event, Point};
 use crate::runtime::unfinished::Finished;
 use crate::tiering::Tiering;
-use milena_metadata::recovery::epoch_floor;
+use milena_metadata::recovery::epoch_after_restore;
 use milena_metadata::{Image, PartitionImage};
 use milena_replication::data_loss::OtherReplicas;
 use milena_replication::log_location::OfflineReason;
@@ -494,7 +494,7 @@ impl PartitionOpener {
         let LogLoader { dir, name, .. } = site.log;
         let restored_from = site.log.restored_from;
         let rules = site.metadata.config;
-        let epoch_floor = self.epoch_floor();
+        let epoch_floor = self.epoch_floor(site.metadata.assignment.leader_epoch);
         let (assignment, reassign) = first_assignment(&log, epoch_floor, site.metadata);
         let committed = loaded.stored.high_watermark;
         let now = self.clock.now();
@@ -559,9 +559,9 @@ impl PartitionOpener {
     }
 
     /// A node stores a requested hold only after it has opened the partitions of its first image.
-    fn epoch_floor(&self) -> LeaderEpoch {
+    fn epoch_floor(&self, epoch: LeaderEpoch) -> LeaderEpoch {
         if self.tiering.hold().is_requested() {
-            LeaderEpoch(epoch_floor(&self.latest_image.load(), self.clock.wall()))
+            epoch_after_restore(&self.latest_image.load(), epoch, self.clock.wall())
         } else {
             LeaderEpoch::NONE
         }

@@ -7,10 +7,11 @@ use super::tier_site::{Files, SETTLE, Site, TOPIC_SETTINGS, read, write};
 use super::*;
 use crate::broker::BrokerHandle;
 use crate::embedding::Command;
-use milena_metadata::controller::{ConfigOperation, Operation, Reply, Request};
+use milena_metadata::controller::{ConfigOperation, Operation, Reply, Request, RetentionChange};
 use milena_metadata::deletion_hold::{HOLD, stored};
 use milena_metadata::{ConfigResource, ResourceKind};
 use milena_tier::{SeededStore, StoreFaults};
+use milena_wire::model::deleted_topics::Undeletion;
 
 pub(super) const HELD: (&str, &str) = (HOLD, "true");
 const HOST: &str = "restored";
@@ -35,15 +36,15 @@ async fn alter_hold(broker: &BrokerHandle, value: Option<bool>) {
         replace: false,
         validate_only: false,
     };
-    let (reply_tx, reply) = oneshot::channel();
-    assert!(
-        broker
-            .commands
-            .send(Command::Controller { request, reply_tx })
-            .is_ok()
-    );
-    let reply = reply.await.unwrap().unwrap();
+    let reply = ask_controller(broker, request).await;
     assert!(matches!(reply, Reply::AlterConfigs(results) if results == [Ok(())]));
+}
+
+async fn ask_controller(broker: &BrokerHandle, request: Request) -> Reply {
+    let (reply_tx, reply) = oneshot::channel();
+    let command = Command::Controller { request, reply_tx };
+    assert!(broker.commands.send(command).is_ok());
+    reply.await.unwrap().unwrap()
 }
 
 /// Lets the broker settle, and checks whether health reports each text.
@@ -362,25 +363,41 @@ fn a_lifted_hold_returns_only_with_a_start_that_has_the_setting() {
 fn each_restore_with_the_hold_leads_in_an_epoch_that_was_never_used() {
     Simulation::run(7, async |simulation| {
         let mut site = Site::new(simulation.clone()).await;
-        site.broker.create_topic("local", 1, &[]).await.unwrap();
-        let backup = site.back_up().await;
-        let epochs = |site: &Site| {
-            let image = site.broker.image();
-            ["letters", "local"].map(|topic| image.topic(topic).unwrap().partitions[0].leader_epoch)
-        };
-        for host in ["second", "third"] {
-            site.restart().await;
+        for topic in ["local", "deleted"] {
+            site.broker.create_topic(topic, 1, &[]).await.unwrap();
+        }
+        let undeletion = RetentionChange::Undelete(Undeletion {
+            id: site.broker.image().topic("deleted").unwrap().id,
+            name: "deleted".to_owned(),
+            configs: Vec::new(),
+            validate_only: false,
+        });
+        site.broker.delete_topic("deleted").await.unwrap();
+        let mut backup = site.back_up().await;
+        let mut used = Vec::new();
+        for host in ["second", "third", "fourth", "fifth"] {
+            site.broker.create_topic("added", 1, &[]).await.unwrap();
+            ask_controller(&site.broker, Request::ChangeRetention(undeletion.clone())).await;
             simulation.pass(SETTLE).await;
-            let used = epochs(&site);
+            let image = site.broker.image();
+            let epochs = ["letters", "local", "added", "deleted"]
+                .map(|topic| image.topic(topic).unwrap().partitions[0].leader_epoch);
+            for earlier in &used {
+                let mut pairs = std::iter::zip(&epochs, earlier);
+                assert!(
+                    pairs.all(|(new, old)| new > old),
+                    "{epochs:?} after {used:?}"
+                );
+            }
+            used.push(epochs);
+            write(&simulation, &site.broker.partition("local", 0), 0..1).await;
             site.node.kill().await;
             site = Site::of(&simulation, &site.store, (host, &backup), &[HELD]).await;
-            simulation.pass(SETTLE).await;
-            let new = epochs(&site);
-            assert!(
-                new[0] > used[0] && new[1] > used[1],
-                "{new:?} after {used:?}"
-            );
-            write(&simulation, &site.broker.partition("local", 0), 0..1).await;
+            // The last two restores use a backup whose epochs have already been raised.
+            if host == "third" {
+                simulation.pass(SETTLE).await;
+                backup = site.back_up().await;
+            }
         }
     });
 }
