@@ -54,8 +54,8 @@ pub fn epoch_after_restore(image: &Image, epoch: LeaderEpoch, now: Timestamp) ->
     LeaderEpoch(recovered.min(EPOCH_FLOOR_MAX as i32))
 }
 
-/// Returns the leader epoch of a new or undeleted partition, which is 0 until the metadata has
-/// returned to an older state.
+/// Returns the leader epoch of a new or undeleted partition, which is 0 until the quorum has been
+/// recovered, or schema ids have been skipped.
 ///
 /// Lost entries may have created the same partition, and its log can be taken back. Replicas detect
 /// no divergence while the leader epoch is below that of their logs.

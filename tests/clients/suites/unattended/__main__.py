@@ -70,6 +70,9 @@ def episode(strikes: Sequence[Strike], meanwhile: Callable[[], None] = lambda: N
     with flipped_bit(choices.choice(deployment.nodes), choices):
         if before:
             before()
+        elif {fault.name for fault, _ in strikes} == {"a full disk", "a power loss"}:
+            # With one writable replica, the producer could not finish its records before the deletion.
+            workload.stop_writer("archive")
         with contextlib.ExitStack() as stack:
             for fault, node in strikes:
                 stack.enter_context(ending_anyway(fault, node))
