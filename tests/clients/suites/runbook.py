@@ -70,7 +70,8 @@ class Site:
     def shell(self, line: str, on: Node | None = None, status: int | None = 0, stdin: str = "") -> str:
         """Run a command line on a node's machine, connected to the running brokers."""
         running = ",".join(node.bootstrap for node in self.brokers if not node.has_exited()) or self.brokers[0].bootstrap
-        return harness.run("bash", "-c", line, status=status, stdin=stdin, seconds=180, cwd=self.home(on or self.nodes[0]),
+        seconds = 180 + sum(map(int, re.findall(r"--wait (\d+)", line)))
+        return harness.run("bash", "-c", line, status=status, stdin=stdin, seconds=seconds, cwd=self.home(on or self.nodes[0]),
                            env={**self.environment, "MILENA_BOOTSTRAP_SERVER": running}).text
 
     def type(self, section: str, ending: str, on: Node | None = None, status: int | None = 0, stdin: str = "",
