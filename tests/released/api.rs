@@ -11,4 +11,6 @@ mod api_71b5cd2;
 mod api_b5f6a862;
 #[rustfmt::skip]
 mod api_421eaef8;
+#[rustfmt::skip]
+mod api_774b4c0c;
 mod program_71b5cd2;
