@@ -14,6 +14,8 @@ use milena_wire::model::{BrokerId, LeaderEpoch, Timestamp, TopicId};
 
 /// The leader epochs and partition epochs that each partition skips at least.
 const EPOCH_GAP: i32 = 100_000;
+/// How far elections and the clocks of other nodes can put an epoch ahead of the floor that raised it.
+const EPOCH_LEAD_MAX: i32 = 1_000;
 /// The producer ids that are skipped at least: a million blocks.
 const PRODUCER_ID_GAP: i64 = 1_000_000_000;
 /// The log indexes that a recovery skips, so that no broker epoch is issued twice.
@@ -40,34 +42,44 @@ fn epoch_floor(image: &Image, now: Timestamp) -> i32 {
     (recoveries * i64::from(EPOCH_GAP) + seconds_since_2026(now)).min(EPOCH_FLOOR_MAX) as i32
 }
 
-/// Returns the leader epoch after a recovery. Above the floor, it still varies with the time.
-fn recovered_epoch(epoch: i32, floor: i32) -> i32 {
-    match epoch.saturating_add(EPOCH_GAP) {
-        skipped if skipped > floor => skipped.saturating_add(floor % EPOCH_GAP),
-        _ => floor,
+/// Returns the first epoch from `least` on that is `floor` plus a multiple of the gap. It therefore
+/// grows with the time, also for a partition that is ahead of the floor.
+fn epoch_from(least: i32, floor: i32) -> i32 {
+    if least <= floor {
+        floor
+    } else {
+        least.saturating_add((floor - least).rem_euclid(EPOCH_GAP))
     }
 }
 
 /// Returns the lowest epoch in which a partition may be led, if `image` may come from a backup.
+///
+/// It adds no gap to `epoch`. Several nodes and starts raise the same partition, and their gaps would
+/// add up to more than the next restore skips.
 pub fn epoch_after_restore(image: &Image, epoch: LeaderEpoch, now: Timestamp) -> LeaderEpoch {
-    let recovered = recovered_epoch(epoch.0, epoch_floor(image, now));
-    LeaderEpoch(recovered.min(EPOCH_FLOOR_MAX as i32))
+    let least = epoch.0.saturating_sub(EPOCH_LEAD_MAX);
+    LeaderEpoch(epoch_from(least, epoch_floor(image, now)).min(EPOCH_FLOOR_MAX as i32))
 }
 
-/// Returns the leader epoch of a new or undeleted partition, which is 0 until the quorum has been
-/// recovered, or schema ids have been skipped.
+/// Returns the first leader epoch of a new or undeleted partition, which is `epoch` until the quorum
+/// has been recovered, or schema ids have been skipped, as by a start with the hold.
 ///
 /// Lost entries may have created the same partition, and its log can be taken back. Replicas detect
 /// no divergence while the leader epoch is below that of their logs.
-pub(crate) fn initial_leader_epoch(image: &Image) -> i32 {
-    let after_recovery = if image.version < INDEX_GAP {
-        0
-    } else {
-        image.next_producer_id / PRODUCER_IDS_PER_EPOCH
-    };
-    // A start with the hold stores only this total, which grows with the time too.
-    let after_restore = schema_ids::skipped(image).into();
-    after_recovery.max(after_restore).min(EPOCH_FLOOR_MAX) as i32
+pub(crate) fn initial_leader_epoch(
+    image: &Image,
+    epoch: LeaderEpoch,
+    now: Option<Timestamp>,
+) -> LeaderEpoch {
+    let after_recovery = (image.version >= INDEX_GAP).then(|| {
+        let floor = image.next_producer_id / PRODUCER_IDS_PER_EPOCH;
+        LeaderEpoch(floor.min(EPOCH_FLOOR_MAX) as i32)
+    });
+    let after_restore = now
+        .filter(|_| schema_ids::skipped(image) > 0)
+        .map(|now| epoch_after_restore(image, epoch, now));
+    let floors = after_recovery.into_iter().chain(after_restore);
+    floors.fold(epoch, LeaderEpoch::max)
 }
 
 /// Returns records that keep the epochs of a deleted topic's copies while its leader epochs rise.
@@ -112,7 +124,7 @@ pub fn recovered_records(image: &Image, now: Timestamp) -> Vec<MetadataRecord> {
                 ..
             } => {
                 *leader = BrokerId::NONE;
-                *leader_epoch = recovered_epoch(*leader_epoch, floor);
+                *leader_epoch = epoch_from(leader_epoch.saturating_add(EPOCH_GAP), floor);
                 *partition_epoch = partition_epoch.saturating_add(EPOCH_GAP);
             }
             // The lost entries may have promoted the topic.
@@ -142,7 +154,23 @@ mod tests {
 
     #[test]
     fn two_recoveries_differ_for_a_partition_that_has_skipped_beyond_the_floor() {
-        let [first, second] = [300_000, 300_060].map(|floor| recovered_epoch(900_000, floor));
+        let [first, second] = [300_000, 300_060].map(|floor| epoch_from(1_000_000, floor));
         assert_eq!((first, second), (1_000_000, 1_000_060));
+    }
+
+    #[test]
+    fn a_second_restore_exceeds_the_epochs_of_nodes_that_started_one_after_another() {
+        let time = |seconds: i64| Timestamp((1_799_225_600 + seconds) * 1_000);
+        let start = |epoch: LeaderEpoch, seconds| {
+            epoch_after_restore(&Image::default(), epoch, time(seconds)).max(epoch)
+        };
+        // The last two are ahead of the floor, as after a wrong clock.
+        for backup in [0, 32_099_990, 32_200_000 - 500, 900_012_345].map(LeaderEpoch) {
+            // The third node's clock is behind, and each start causes an election.
+            let starts = [0, 4, -30, 60].into_iter();
+            let used = starts.fold(backup, |epoch, at| LeaderEpoch(start(epoch, at).0 + 1));
+            assert!(start(backup, 0) > backup, "{backup}");
+            assert!(start(backup, 120) > used, "{backup} became {used}");
+        }
     }
 }

@@ -112,7 +112,7 @@ pub struct ControllerActor {
     quorum: Recipient<Propose>,
     publication: Recipient<AwaitPublished>,
     random: Box<dyn FnMut() -> [u8; 16]>,
-    /// Returns the time of a deletion. Without it, deletions are final.
+    /// Returns the time of a request. Without it, deletions are final.
     time: Option<Box<dyn Fn() -> Timestamp>>,
     /// The senders of [`AwaitLeadership`].
     awaiting_leadership: Vec<oneshot::Sender<()>>,
@@ -152,7 +152,7 @@ impl ControllerActor {
         self
     }
 
-    /// Retains deleted topics, and dates their deletion with `time`.
+    /// Retains deleted topics. `time` dates their deletion, and the leader epochs after a restore.
     pub fn retaining_topics(mut self, time: impl Fn() -> Timestamp + 'static) -> ControllerActor {
         self.time = Some(Box::new(time));
         self

@@ -204,7 +204,7 @@ impl Planner<'_, '_> {
                     .unwrap_or(BrokerId::NONE),
                 replicas,
                 isr,
-                leader_epoch: initial_leader_epoch(image),
+                leader_epoch: initial_leader_epoch(image, LeaderEpoch(0), self.controller.time).0,
                 partition_epoch: 0,
             };
             self.write(record);

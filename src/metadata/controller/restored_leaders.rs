@@ -11,7 +11,7 @@ use crate::image::PartitionImage;
 use crate::recovery::initial_leader_epoch;
 use crate::special_replicas::SpecialReplicas;
 use milena_wire::model::election::{Candidate, LogEnd, ReplicaState};
-use milena_wire::model::{BrokerId, LeaderEpoch, Offset};
+use milena_wire::model::{BrokerId, Offset};
 
 /// A replica whose copy has all committed records.
 pub(super) struct IntactCopy {
@@ -81,8 +81,8 @@ impl Planner<'_, '_> {
             .filter(|copy| is_resting(copy) || !is_resting(leader));
         partition.isr = Arc::from_iter(members.map(|copy| copy.broker));
         partition.set_leader(leader.broker);
-        let initial = LeaderEpoch(initial_leader_epoch(self.image()));
-        partition.leader_epoch = partition.leader_epoch.max(initial);
+        partition.leader_epoch =
+            initial_leader_epoch(self.image(), partition.leader_epoch, self.controller.time);
         partition.partition_epoch = partition.partition_epoch.saturating_add(1);
         partition.set_special(SpecialReplicas {
             last_known: Vec::new(),

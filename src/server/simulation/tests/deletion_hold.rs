@@ -375,10 +375,15 @@ fn each_restore_with_the_hold_leads_in_an_epoch_that_was_never_used() {
         site.broker.delete_topic("deleted").await.unwrap();
         let mut backup = site.back_up().await;
         let mut used = Vec::new();
-        for host in ["second", "third", "fourth", "fifth"] {
+        for host in ["second", "third", "fourth", "fifth", "sixth"] {
             site.broker.create_topic("added", 1, &[]).await.unwrap();
             ask_controller(&site.broker, Request::ChangeRetention(undeletion.clone())).await;
             simulation.pass(SETTLE).await;
+            // The operator has not removed the setting yet.
+            if host == "third" {
+                site.restart_with(&[HELD]).await;
+                simulation.pass(SETTLE).await;
+            }
             let image = site.broker.image();
             let epochs = ["letters", "local", "added", "deleted"]
                 .map(|topic| image.topic(topic).unwrap().partitions[0].leader_epoch);
@@ -391,13 +396,15 @@ fn each_restore_with_the_hold_leads_in_an_epoch_that_was_never_used() {
             }
             used.push(epochs);
             write(&simulation, &site.broker.partition("local", 0), 0..1).await;
-            site.node.kill().await;
-            site = Site::of(&simulation, &site.store, (host, &backup), &[HELD]).await;
             // The last two restores use a backup whose epochs have already been raised.
-            if host == "third" {
-                simulation.pass(SETTLE).await;
+            if host == "fourth" {
+                site.broker.delete_topic("deleted").await.unwrap();
+                site.broker.delete_topic("added").await.unwrap();
                 backup = site.back_up().await;
             }
+            simulation.pass(SETTLE).await;
+            site.node.kill().await;
+            site = Site::of(&simulation, &site.store, (host, &backup), &[HELD]).await;
         }
     });
 }

@@ -84,8 +84,12 @@ impl Site {
     }
 
     pub(super) async fn restart(&mut self) {
+        self.restart_with(&[]).await;
+    }
+
+    pub(super) async fn restart_with(&mut self, more: &[(&str, &str)]) {
         self.node.kill().await;
-        let config = ServerConfig::of(BROKER_SETTINGS).unwrap();
+        let config = ServerConfig::of(&[BROKER_SETTINGS, more].concat()).unwrap();
         self.broker = self.node.start(config).await.unwrap();
     }
 
