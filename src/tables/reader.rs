@@ -151,9 +151,15 @@ impl Reader {
         table: &Table<'_>,
     ) -> Result<()> {
         let bounds = bounds(&self.consumer, &self.source.partitions).await?;
-        let last_rows = worker
+        let mut last_rows = worker
             .compare_last_rows(&self.source, &bounds, &self.read)
             .await?;
+        // The consumer drops a position that the source has rejected, perhaps only for its epoch.
+        let mut rejected = self.read.partitions.clone();
+        for name in self.consumer.positions().await?.keys() {
+            rejected.remove(&name.partition);
+        }
+        last_rows.extend(rejected.keys().map(|index| (*index, LastRow::Different)));
         let comparison = Comparison {
             bounds: &bounds,
             last_rows: &last_rows,
@@ -163,9 +169,11 @@ impl Reader {
                 Ok(())
             })
             .await?;
-        // The source may have rejected only an epoch.
-        for position in self.read.partitions.values_mut() {
-            position.leader_epoch = LeaderEpoch::NONE.0;
+        for (index, position) in &mut self.read.partitions {
+            // The source would reject it again.
+            if rejected.get(index) == Some(position) {
+                position.leader_epoch = LeaderEpoch::NONE.0;
+            }
         }
         self.seek().await
     }

@@ -187,13 +187,14 @@ impl<T: Transport> Worker<T> {
             .newest_records(topic, Windows::new(), truncated)
             .await?;
         for (index, offset) in uncopied {
-            let mut position = Position::at(offset);
-            if let (Some(newest), Some(before)) =
-                (newest.get(&index), progress.partitions.get(&index))
-            {
-                position.last_row = newest.last_row;
-                position.timestamp_max = newest.timestamp_max.max(before.timestamp_max);
-            }
+            let position = match (newest.get(&index), progress.partitions.get(&index)) {
+                // Not `offset`, because the markers before that can be of a later leader epoch.
+                (Some(newest), Some(before)) => Position {
+                    timestamp_max: newest.timestamp_max.max(before.timestamp_max),
+                    ..*newest
+                },
+                _ => Position::at(offset),
+            };
             progress.partitions.insert(index, position);
         }
         Ok(())

@@ -66,30 +66,59 @@ def returning_source(node: harness.Milena) -> None:
         worker.kill()
 
 
+def pass_deleted_records(node: harness.Milena, topic: str) -> None:
+    """Let a running worker skip records of partition 1. The table gets only the last one, which is 1004."""
+    worker = harness.Process("the worker", pathlib.Path(f"{topic}.log"))
+    options = ["--skip-gaps", "--commit-interval", "100ms", "--bootstrap-server", node.bootstrap]
+    milena(node, "produce", topic, "--partition", "1", stdin="1000\n")
+    worker.launch([harness.milena_binary(), "tables", "sync", topic, *LAKE, *options])
+    wait_until("the worker commits", lambda: 1000 in values(topic))
+    worker.pause()
+    # Lets the fetch expire that is waiting.
+    time.sleep(2)
+    milena(node, "produce", topic, "--partition", "1", stdin="1001\n1002\n1003\n1004\n")
+    milena(node, "delete-records", "--topic", topic, "--partition", "1", "--offset", "4")
+    worker.resume()
+    wait_until("the worker passes the gap", lambda: 1004 in values(topic))
+    worker.stop()
+
+
 def replayed_source(node: harness.Milena) -> None:
-    """Only the leader epoch shows this truncation, because the record of the last row returns unchanged."""
+    """Only the leader epoch shows these truncations, because the record of the last row returns unchanged."""
     now = int(time.time() * 1000)
 
     def replay(*numbers: int) -> None:
         records = "".join(json.dumps({"value": number, "timestamp": now}) + "\n" for number in numbers)
-        milena(node, "produce", "replayed", "--input", "json", stdin=records)
+        milena(node, "produce", "replayed", "--partition", "0", "--input", "json", stdin=records)
+
+    def restore_and_replay(*numbers: int) -> None:
+        before = values("replayed")
+        shutil.copytree("kept-backup", "backup")
+        node.overrides.append("milena.deletion.hold=true")
+        restore(node)
+        node.overrides.pop()
+        replay(*numbers)
+        has(milena(node, *sync, status=1), "partition 0 was truncated", "--skip-gaps")
+        equal(values("replayed"), before)
+        milena(node, *sync, "--skip-gaps")
+        # The epochs of a restore grow by one each second.
+        time.sleep(2)
 
     sync = ["tables", "sync", "replayed", *LAKE, "--until-end"]
-    milena(node, "topics", "create", "replayed", "-p", "1")
+    milena(node, "topics", "create", "replayed", "-p", "2")
     replay(0)
     node.stop()
-    shutil.copytree(node.data_dir, "backup")
+    shutil.copytree(node.data_dir, "kept-backup")
     node.start()
     replay(1, 2)
     has(milena(node, *sync), "committed 3 rows")
-    node.overrides.append("milena.deletion.hold=true")
-    restore(node)
-    node.overrides.pop()
-    replay(100, 2, 3)
-    has(milena(node, *sync, status=1), "was truncated", "--skip-gaps")
-    equal(values("replayed"), [0, 1, 2])
-    milena(node, *sync, "--skip-gaps")
+    restore_and_replay(100, 2, 3)
     equal(values("replayed"), [0, 1, 2, 2, 3, 100])
+    # Neither of these gaps adds a row to partition 0, which must keep its epoch.
+    restore_and_replay(100, 2, 3)
+    pass_deleted_records(node, "replayed")
+    restore_and_replay(200, 2, 3)
+    equal(values("replayed"), [0, 1, 2, 2, 2, 3, 3, 100, 200, 1000, 1004])
 
 
 def run() -> None:
