@@ -395,7 +395,6 @@ fn each_restore_with_the_hold_leads_in_an_epoch_that_was_never_used() {
                 );
             }
             used.push(epochs);
-            write(&simulation, &site.broker.partition("local", 0), 0..1).await;
             // The last two restores use a backup whose epochs have already been raised.
             if host == "fourth" {
                 site.broker.delete_topic("deleted").await.unwrap();
@@ -403,6 +402,7 @@ fn each_restore_with_the_hold_leads_in_an_epoch_that_was_never_used() {
                 backup = site.back_up().await;
             }
             simulation.pass(SETTLE).await;
+            write(&simulation, &site.broker.partition("local", 0), 0..1).await;
             site.node.kill().await;
             site = Site::of(&simulation, &site.store, (host, &backup), &[HELD]).await;
         }
