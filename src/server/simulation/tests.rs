@@ -148,6 +148,11 @@ fn a_cluster_heals_damaged_disks() {
 }
 
 #[test]
+fn a_grown_cluster_survives_replaced_disks() {
+    try_seeds(Plan::for_replaced_disks, 2, CLUSTER_MINUTES);
+}
+
+#[test]
 fn a_slow_cluster_makes_progress_under_faults() {
     try_seeds(Plan::for_slow_cluster, 2, CLUSTER_MINUTES);
 }

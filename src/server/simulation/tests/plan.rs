@@ -281,6 +281,21 @@ impl Plan {
         plan
     }
 
+    /// A plan for a grown cluster whose nodes lose their disks, and are interrupted while they copy
+    /// the metadata log. Few plans of [`Plan::for_cluster`] combine these.
+    pub(super) fn for_replaced_disks(simulation: &Simulation) -> Plan {
+        let mut plan = Plan::draw(simulation, Layout::Grown);
+        plan.metadata_history = choose(simulation, &[400, 700]);
+        plan.workloads = vec![Workload::ConfigAppends];
+        plan.faults = vec![Fault::ReplaceDisk, Fault::Kill];
+        plan.points = vec![
+            Point::MetadataCatchingUp,
+            Point::MetadataSnapshotInstalled,
+            Point::VotersChanging,
+        ];
+        plan
+    }
+
     /// Replaces the plan's workloads with one.
     pub(super) fn with_only(mut self, workload: Workload) -> Plan {
         self.workloads = vec![workload];
