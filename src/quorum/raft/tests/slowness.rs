@@ -23,9 +23,18 @@ async fn fail_over(cluster: &mut Cluster, number: i64) -> Duration {
 }
 
 #[test]
-fn a_slow_quorum_keeps_its_leader_and_replaces_a_dead_one() {
+fn three_slow_voters_keep_their_leader_and_replace_a_dead_one() {
+    keep_the_leader_and_replace_a_dead_one(3);
+}
+
+#[test]
+fn five_slow_voters_keep_their_leader_and_replace_a_dead_one() {
+    keep_the_leader_and_replace_a_dead_one(5);
+}
+
+fn keep_the_leader_and_replace_a_dead_one(voters: i32) {
     let delays = [(250, 1), (1_000, 1), (0, 800), (0, 2_000), (1_000, 2_000)];
-    for (seed, voters) in seeds(4).zip([3, 5].into_iter().cycle()) {
+    for seed in seeds(2) {
         for (round_trip, write) in delays {
             let case = format!("seed {seed}, round trip {round_trip} ms, write {write} ms");
             simulate(seed, async |mut cluster| {
