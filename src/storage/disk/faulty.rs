@@ -268,7 +268,7 @@ impl DiskFile for FaultyFile {
 
     fn write_at(&self, slices: &[IoSlice<'_>], position: u64) -> Result<(), StorageError> {
         self.admit(Call::Write)?;
-        let wanted: Vec<u8> = slices.iter().flat_map(|slice| slice.to_vec()).collect();
+        let wanted = Vec::from_iter(slices.iter().map(|slice| &slice[..])).concat();
         let taken = lock(&self.faults).take_space(wanted.len());
         self.inner
             .write_at(&[IoSlice::new(&wanted[..taken])], position)?;

@@ -359,13 +359,14 @@ impl Disk for MemoryDisk {
             }
         }
         names.flushed.retain(|name, _| !inside(name));
-        let current: Vec<(PathBuf, Node)> = names
+        let mut current: BTreeMap<PathBuf, Node> = names
             .visible
             .iter()
             .filter(|(name, _)| inside(name))
             .map(|(name, node)| (name.clone(), node.clone()))
             .collect();
-        names.flushed.extend(current);
+        // Merging takes far fewer comparisons of paths than inserting each entry.
+        names.flushed.append(&mut current);
         Ok(())
     }
 

@@ -119,7 +119,7 @@ impl DiskFile for CrashingFile {
         self.file.read_at(buffer, position)
     }
     fn write_at(&self, slices: &[IoSlice<'_>], position: u64) -> Result<(), StorageError> {
-        let bytes: Vec<u8> = slices.iter().flat_map(|slice| slice.to_vec()).collect();
+        let bytes = Vec::from_iter(slices.iter().map(|slice| &slice[..])).concat();
         let written = spend(&self.power, bytes.len());
         let part = IoSlice::new(&bytes[..written]);
         self.file.write_at(&[part], position)?;
