@@ -1,27 +1,29 @@
-//! Writes and reads Parquet files, one column at a time.
+//! Writes Parquet files, one column at a time.
+
+mod reader;
+mod row_groups;
 
 use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use parquet::basic::{Compression, LogicalType, Repetition, TimeUnit, Type as Physical};
-use parquet::column::reader::{ColumnReader, ColumnReaderImpl};
 use parquet::column::writer::ColumnWriter;
-use parquet::data_type::{ByteArray, DataType};
+use parquet::data_type::ByteArray;
 use parquet::file::metadata::ColumnChunkMetaData;
 use parquet::file::properties::{EnabledStatistics, WriterProperties};
-use parquet::file::reader::{FileReader as _, SerializedFileReader};
 use parquet::file::writer::SerializedFileWriter;
 use parquet::schema::types::Type as Element;
 
 use crate::columns::{Batch, Column, Layout, Leaf, Node, NodeKind};
-use crate::error::{Result, unreadable};
+use crate::error::Result;
 use crate::manifest::{Binary, Metrics, Pair};
 use crate::schema::Primitive;
+pub(crate) use reader::DataFileReader;
+pub(crate) use row_groups::{RowGroups, bounds};
 
 /// About this many levels are converted at a time.
 const CHUNK_LEVELS: usize = 4_096;
-const CHUNK_BYTES: usize = 256 << 10;
 /// The length of a string's bounds, which each manifest entry repeats.
 const BOUND_BYTES_MAX: usize = 24;
 /// Only this many columns have metrics, as in Java's library.
@@ -288,135 +290,4 @@ fn unscaled(bytes: &[u8]) -> i128 {
     bytes
         .iter()
         .fold(sign, |number, byte| number << 8 | i128::from(*byte))
-}
-
-/// A data file of any writer.
-pub(crate) struct DataFileReader(SerializedFileReader<Bytes>);
-
-impl DataFileReader {
-    pub(crate) fn new(url: &str, bytes: Bytes) -> Result<DataFileReader> {
-        SerializedFileReader::new(bytes)
-            .map(DataFileReader)
-            .map_err(|error| unreadable(url, error))
-    }
-
-    pub(crate) fn rows(&self) -> u64 {
-        self.0.metadata().file_metadata().num_rows().unsigned_abs()
-    }
-
-    /// Returns the size of its values without compression and dictionaries.
-    pub(crate) fn plain_bytes(&self) -> u64 {
-        let columns = self
-            .0
-            .metadata()
-            .row_groups()
-            .iter()
-            .flat_map(|group| group.columns());
-        let size = |column: &ColumnChunkMetaData| {
-            column
-                .uncompressed_size()
-                .max(column.unencoded_byte_array_data_bytes().unwrap_or(0))
-        };
-        columns.map(|column| size(column).unsigned_abs()).sum()
-    }
-
-    /// Whether it has exactly the columns of a layout.
-    pub(crate) fn has_layout(&self, layout: &Layout) -> bool {
-        let fields = layout.nodes.iter().map(element).collect::<Result<Vec<_>>>();
-        fields.is_ok_and(|fields| fields == self.0.metadata().file_metadata().schema().get_fields())
-    }
-
-    /// Visits a column in chunks of whole rows. A column that the file lacks has none.
-    pub(crate) fn read_column(
-        &self,
-        leaf: &Leaf,
-        visit: &mut dyn FnMut(Column) -> Result<()>,
-    ) -> Result<()> {
-        let columns = self.0.metadata().file_metadata().schema_descr().columns();
-        let found = columns.iter().position(|column| {
-            let info = column.self_type().get_basic_info();
-            info.has_id() && info.id() == leaf.id
-        });
-        let Some(index) = found else { return Ok(()) };
-        if columns[index].max_def_level() != leaf.defined
-            || (columns[index].max_rep_level() > 0) != leaf.is_repeated
-        {
-            return Err(unreadable(
-                columns[index].name(),
-                "its nesting in a file differs from that in the table",
-            ));
-        }
-        let is_decimal = matches!(leaf.primitive, Primitive::Decimal { .. });
-        let integer = |column: &mut Column, number: i64| {
-            if is_decimal {
-                column.push_bytes(&i128::from(number).to_be_bytes())
-            } else {
-                column.numbers.push(number)
-            }
-        };
-        let float =
-            |column: &mut Column, number: f64| column.numbers.push(number.to_bits().cast_signed());
-        let bytes = |column: &mut Column, bytes: &[u8]| {
-            if is_decimal {
-                column.push_bytes(&unscaled(bytes).to_be_bytes())
-            } else {
-                column.push_bytes(bytes)
-            }
-        };
-        for group in 0..self.0.num_row_groups() {
-            match self.0.get_row_group(group)?.get_column_reader(index)? {
-                ColumnReader::BoolColumnReader(typed) => read(typed, visit, |column, value| {
-                    integer(column, (*value).into())
-                }),
-                ColumnReader::Int32ColumnReader(typed) => read(typed, visit, |column, value| {
-                    integer(column, (*value).into())
-                }),
-                ColumnReader::Int64ColumnReader(typed) => {
-                    read(typed, visit, |column, value| integer(column, *value))
-                }
-                ColumnReader::FloatColumnReader(typed) => {
-                    read(typed, visit, |column, value| float(column, (*value).into()))
-                }
-                ColumnReader::DoubleColumnReader(typed) => {
-                    read(typed, visit, |column, value| float(column, *value))
-                }
-                ColumnReader::ByteArrayColumnReader(typed) => {
-                    read(typed, visit, |column, value| bytes(column, value.data()))
-                }
-                ColumnReader::FixedLenByteArrayColumnReader(typed) => {
-                    read(typed, visit, |column, value| bytes(column, value.data()))
-                }
-                ColumnReader::Int96ColumnReader(_) => {
-                    Err(unreadable(columns[index].name(), "it has the type INT96"))
-                }
-            }?;
-        }
-        Ok(())
-    }
-}
-
-fn read<T: DataType>(
-    mut reader: ColumnReaderImpl<T>,
-    visit: &mut dyn FnMut(Column) -> Result<()>,
-    push: impl Fn(&mut Column, &T::T),
-) -> Result<()> {
-    // A value can have megabytes.
-    const ROWS: usize = 4;
-    let mut values = Vec::new();
-    let mut chunk = Column::default();
-    loop {
-        let (rows, ..) = reader.read_records(
-            ROWS,
-            Some(&mut chunk.definitions),
-            Some(&mut chunk.repetitions),
-            &mut values,
-        )?;
-        values.drain(..).for_each(|value| push(&mut chunk, &value));
-        if rows == 0 {
-            return visit(chunk);
-        }
-        if chunk.bytes.len() >= CHUNK_BYTES || chunk.definitions.len() >= CHUNK_LEVELS {
-            visit(std::mem::take(&mut chunk))?;
-        }
-    }
 }

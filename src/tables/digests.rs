@@ -2,13 +2,13 @@
 //! compared a window of offsets at a time.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::num::NonZero;
 
 use crate::columns::{Batch, Column, Layout, Leaf};
-use crate::data_file::DataFileReader;
 use crate::error::{Result, TableError};
 use crate::mapping::Mapping;
 use crate::schema::Primitive;
-use crate::table::{Table, own_id};
+use crate::table::own_id;
 use crate::windows::{WindowReader, Windows};
 use crate::worker::Worker;
 use milena_client::Consumer;
@@ -23,29 +23,33 @@ pub(crate) struct Row {
     /// The partition and the offset.
     pub place: (i64, i64),
     pub digest: u64,
+    /// In microseconds. It only narrows a search, so zero can count as unknown, which saves memory.
+    pub timestamp: Option<NonZero<i64>>,
     /// Set only for a record.
     pub leader_epoch: i32,
 }
 
 /// Adds up the columns of some rows.
-struct Digester {
-    partition: Option<i32>,
-    offset: Option<i32>,
+pub(crate) struct Digester {
+    pub partition: Option<i32>,
+    pub offset: Option<i32>,
+    pub timestamp: Option<i32>,
     error: Option<i32>,
 }
 
 impl Digester {
-    fn new(layout: &Layout) -> Digester {
+    pub(crate) fn new(layout: &Layout) -> Digester {
         let id = |name, shape| own_id(&layout.fields, name, shape);
         Digester {
             partition: id("partition", Shape::Int),
             offset: id("offset", Shape::Long),
+            timestamp: id("timestamp", Shape::Instant),
             error: id("error", Shape::String),
         }
     }
 
     /// Adds a chunk of a column to its rows, and returns their number.
-    fn add(&self, leaf: &Leaf, column: &Column, rows: &mut [Row]) -> usize {
+    pub(crate) fn add(&self, leaf: &Leaf, column: &Column, rows: &mut [Row]) -> usize {
         let mut count = 0;
         let mut first_level = 0;
         let mut values = 0..;
@@ -74,6 +78,9 @@ impl Digester {
             } else if !(is_float && f64::from_bits(number.cast_unsigned()).is_nan()) {
                 number.hash(&mut hasher);
             }
+            if Some(leaf.id) == self.timestamp {
+                row.timestamp = NonZero::new(number);
+            }
             match Some(leaf.id) {
                 id if id == self.partition => row.place.0 = number,
                 id if id == self.offset => row.place.1 = number,
@@ -95,6 +102,14 @@ pub(crate) fn width_max(partitions: &Windows, mappings: &[Mapping]) -> i64 {
 pub(crate) fn at(rows: &[Row], place: (i64, i64)) -> &[Row] {
     &rows[rows.partition_point(|row| row.place < place)
         ..rows.partition_point(|row| row.place <= place)]
+}
+
+/// Whether the sorted rows have one of the forms of a record.
+pub(crate) fn is_stored(forms: &[Row], stored: &[Row]) -> bool {
+    let rows = at(stored, forms[0].place);
+    forms
+        .iter()
+        .any(|form| rows.iter().any(|row| row.digest == form.digest))
 }
 
 impl<T: Transport> Worker<T> {
@@ -129,8 +144,8 @@ impl<T: Transport> Worker<T> {
                     }
                     let row = Row {
                         place: (record.partition.into(), record.offset.0),
-                        digest: 0,
                         leader_epoch: record.leader_epoch.0,
+                        ..Row::default()
                     };
                     match builder.bind(layout) {
                         Some((binding, tape, start)) => {
@@ -150,80 +165,4 @@ impl<T: Transport> Worker<T> {
         rows.sort_unstable_by_key(|row| row.place);
         Ok(rows)
     }
-}
-
-/// Returns an offset above those of all rows. A file of another engine may have no bounds.
-pub(crate) async fn offset_limit(table: &Table<'_>) -> Result<i64> {
-    let column = Digester::new(&table.layout).offset;
-    let mut limit = 0;
-    for manifest in table.draft().await?.manifests {
-        let raise = |entry: crate::manifest::Entry| {
-            let bounds = column.and_then(|id| entry.data_file.bounds(id));
-            limit = bounds.map_or(i64::MAX, |(_, high)| limit.max(high.saturating_add(1)));
-        };
-        if manifest.content == 0 {
-            table.read_manifest(&manifest, raise).await?;
-        }
-    }
-    Ok(limit)
-}
-
-/// Returns the rows in the windows. Without windows, visits the place of every row instead. Rows
-/// that another engine has marked as deleted are included.
-pub(crate) async fn table_rows(
-    table: &Table<'_>,
-    windows: Option<&Windows>,
-    visit: &mut dyn FnMut(&Row),
-) -> Result<Vec<Row>> {
-    let digester = Digester::new(&table.layout);
-    let mut found = Vec::new();
-    for manifest in table.draft().await?.manifests {
-        if manifest.content != 0 {
-            continue;
-        }
-        let mut urls = Vec::new();
-        let select = |entry: crate::manifest::Entry| {
-            let (low, high) = digester
-                .offset
-                .and_then(|id| entry.data_file.bounds(id))
-                .unwrap_or((i64::MIN, i64::MAX));
-            if windows.is_none_or(|windows| {
-                windows
-                    .values()
-                    .any(|window| low < window.end && high >= window.start)
-            }) {
-                urls.push(entry.data_file.file_path);
-            }
-        };
-        table.read_manifest(&manifest, select).await?;
-        for url in urls {
-            let file = DataFileReader::new(&url, table.lake.warehouse.get(&url).await?)?;
-            let mut rows = vec![
-                Row {
-                    place: (-1, -1),
-                    ..Row::default()
-                };
-                file.rows() as usize
-            ];
-            let is_needed = |leaf: &&Leaf| {
-                windows.is_some() || [digester.partition, digester.offset].contains(&Some(leaf.id))
-            };
-            for leaf in table.layout.leaves.iter().filter(is_needed) {
-                let mut done = 0;
-                file.read_column(leaf, &mut |chunk| {
-                    done += digester.add(leaf, &chunk, rows.get_mut(done..).unwrap_or_default());
-                    Ok(())
-                })?;
-            }
-            rows.iter().for_each(&mut *visit);
-            let is_inside = |row: &Row| {
-                windows
-                    .and_then(|windows| windows.get(&row.place.0))
-                    .is_some_and(|window| window.contains(&row.place.1))
-            };
-            found.extend(rows.into_iter().filter(is_inside));
-        }
-    }
-    found.sort_unstable_by_key(|row| row.place);
-    Ok(found)
 }

@@ -1,7 +1,7 @@
 //! Finds where a truncated log begins to differ from its table, so that the table also gets the
 //! records that have replaced the lost ones.
 
-use crate::digests::{Row, at, table_rows, width_max};
+use crate::digests::{is_stored, width_max};
 use crate::error::Result;
 use crate::progress::{Offsets, Progress};
 use crate::table::Table;
@@ -41,7 +41,7 @@ impl<T: Transport> Worker<T> {
             if read.is_empty() {
                 continue;
             }
-            let stored = table_rows(table, Some(&windows), &mut |_| {}).await?;
+            let stored = table.rows_in(&windows).await?;
             for rows in read.chunk_by(|one, next| one.place.0 == next.place.0) {
                 let partition = rows[0].place.0;
                 let position = progress.partitions[&(partition as i32)];
@@ -57,11 +57,4 @@ impl<T: Transport> Worker<T> {
             }
         }
     }
-}
-
-fn is_stored(forms: &[Row], stored: &[Row]) -> bool {
-    let rows = at(stored, forms[0].place);
-    forms
-        .iter()
-        .any(|form| rows.iter().any(|row| row.digest == form.digest))
 }

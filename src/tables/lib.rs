@@ -25,6 +25,7 @@ mod resume;
 mod rows;
 mod schema;
 mod session;
+mod stored_rows;
 mod sync;
 mod table;
 #[cfg(test)]

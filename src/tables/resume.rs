@@ -4,7 +4,6 @@
 
 use std::collections::BTreeMap;
 
-use crate::digests::offset_limit;
 use crate::error::{Result, TableError};
 use crate::last_rows::{LastRow, LastRows};
 use crate::metadata::Metadata;
@@ -173,7 +172,7 @@ impl<T: Transport> Worker<T> {
         (progress, table): (&mut Progress, &Table<'_>),
     ) -> Result<()> {
         // After an earlier gap, the table can have rows beyond its position.
-        let limit = offset_limit(table).await?;
+        let limit = table.offset_limit().await?;
         for offsets in truncated.values_mut() {
             offsets.end = limit.clamp(offsets.start, offsets.end.max(offsets.start));
         }

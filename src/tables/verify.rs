@@ -2,7 +2,7 @@
 //!
 //! It compares a window of offsets at a time, so memory does not grow with the table.
 
-use crate::digests::{Row, at, table_rows, width_max};
+use crate::digests::{Row, at, width_max};
 use crate::error::{Result, TableError};
 use crate::progress::Progress;
 use crate::resume::{Bounds, bounds, gap};
@@ -82,7 +82,7 @@ impl<T: Transport> Worker<T> {
                 offsets.start = window.end;
                 (*partition, window)
             }));
-            let stored = table_rows(&table, Some(&windows), &mut |_| {}).await?;
+            let stored = table.rows_in(&windows).await?;
             let read = self
                 .topic_rows(&consumer, (topic, &mappings), &table.layout, &windows)
                 .await?;
@@ -110,7 +110,7 @@ impl<T: Transport> Worker<T> {
                 );
             }
         };
-        table_rows(&table, None, &mut count).await?;
+        table.visit_places(&mut count).await?;
         verdict.only_in_table += total - seen;
         Ok(verdict)
     }

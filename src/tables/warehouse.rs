@@ -1,5 +1,6 @@
 //! The files of tables, by their URLs. Invariant: nothing outside the warehouse is read or written.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -56,6 +57,10 @@ impl Warehouse {
 
     pub(crate) async fn get(&self, url: &str) -> Result<Bytes> {
         Ok(self.store.get(&self.key(url)?, None).await?)
+    }
+
+    pub(crate) async fn get_range(&self, url: &str, positions: Range<u64>) -> Result<Bytes> {
+        Ok(self.store.get(&self.key(url)?, Some(positions)).await?)
     }
 
     pub(crate) async fn get_if_present(&self, url: &str) -> Result<Option<Bytes>> {
