@@ -41,6 +41,7 @@ impl<T: Transport> Worker<T> {
             if read.is_empty() {
                 continue;
             }
+            let _turn = self.maintenance.lock().await;
             let stored = table.rows_in(&windows).await?;
             for rows in read.chunk_by(|one, next| one.place.0 == next.place.0) {
                 let partition = rows[0].place.0;

@@ -1,12 +1,15 @@
 //! Checks whether a topic still has the records that a table has copied from it.
 //!
-//! It uses only the table's progress. The rows are no evidence, because other engines may change them.
+//! The table's progress decides, unless compaction has removed the record of a last row. Only then are
+//! rows read, because other engines may change them.
 
 use std::collections::BTreeMap;
 
-use crate::error::Result;
+use crate::digests::is_stored;
+use crate::error::{Result, TableError};
 use crate::progress::{Position, Progress};
 use crate::resume::Bounds;
+use crate::table::Table;
 use crate::windows::{WIDTH_MIN, WindowReader, Windows, take_last};
 use crate::worker::{Source, Worker};
 use milena_registry::client::Transport;
@@ -15,16 +18,33 @@ use milena_wire::model::TopicPartition;
 /// The bytes of each partition in one fetch.
 const FETCH_BYTES: usize = 16 << 10;
 
-/// How a partition's newest record before the table's position compares with the table's last row.
+/// How a partition's newest record before the table's position compares with the table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LastRow {
     Equal,
     /// Equal, but written again in a later leader epoch, so the records before it can differ.
     Repeated,
     Different,
+    /// The record is older than the last row, and no row equals it.
+    Unmatched,
 }
 
-/// A partition is omitted if retention or compaction can explain that it lacks the last row.
+impl LastRow {
+    /// Describes why a partition with this result cannot continue at `next`.
+    pub(crate) fn gap(self, index: i32, next: i64) -> Option<String> {
+        match self {
+            LastRow::Equal => None,
+            LastRow::Repeated | LastRow::Different => Some(format!(
+                "partition {index} was truncated: it has other records before offset {next} than the table"
+            )),
+            LastRow::Unmatched => Some(format!(
+                "partition {index} was truncated, or another engine has changed its rows: no row equals its last record before offset {next}"
+            )),
+        }
+    }
+}
+
+/// A partition is omitted if retention or compaction can explain that it has no record to compare.
 pub(crate) type LastRows = BTreeMap<i32, LastRow>;
 
 /// Returns `None` if the record can be one that was copied before the last row.
@@ -38,9 +58,8 @@ fn compare(position: &Position, newest: &Position) -> Option<LastRow> {
             LastRow::Equal
         })
     } else {
-        let is_newer = has_later_epoch || newest.timestamp_max > position.timestamp_max;
         // The offsets after the last row had only markers and aborted records when they were read.
-        (is_newer || offset(newest) >= offset(position)).then_some(LastRow::Different)
+        (has_later_epoch || offset(newest) >= offset(position)).then_some(LastRow::Different)
     }
 }
 
@@ -49,7 +68,7 @@ impl<T: Transport> Worker<T> {
         &self,
         source: &Source,
         bounds: &Bounds,
-        progress: &Progress,
+        (progress, table): (&Progress, &Table<'_>),
     ) -> Result<LastRows> {
         let Some(first) = source.partitions.first() else {
             return Ok(LastRows::new());
@@ -82,6 +101,50 @@ impl<T: Transport> Worker<T> {
         missing.retain(|name, offset| *offset >= bounds[&name.partition].0);
         for name in self.unexplained(&first.topic, missing).await? {
             results.insert(name.partition, LastRow::Different);
+        }
+        let undecided = |(index, newest): (i32, Position)| {
+            let (offset, _) = newest.last_row.filter(|_| !results.contains_key(&index))?;
+            Some((index.into(), offset..offset + 1))
+        };
+        let older = Windows::from_iter(newest.into_iter().filter_map(undecided));
+        if !older.is_empty() {
+            results.extend(Box::pin(self.compare_with_rows(&first.topic, &older, table)).await?);
+        }
+        Ok(results)
+    }
+
+    /// Looks in the table for the one record in each window.
+    async fn compare_with_rows(
+        &self,
+        topic: &str,
+        windows: &Windows,
+        table: &Table<'_>,
+    ) -> Result<LastRows> {
+        let consumer = self.consumer("earliest", FETCH_BYTES)?;
+        let read = self
+            .topic_rows(
+                &consumer,
+                (topic, &table.mappings()?),
+                &table.layout,
+                windows,
+            )
+            .await?;
+        // A row group of another engine can need all the memory for maintenance.
+        let _turn = self.maintenance.lock().await;
+        let stored = table.rows_like(&read).await?;
+        let mut results = LastRows::new();
+        for forms in read.chunk_by(|one, next| one.place == next.place) {
+            let result = if is_stored(forms, &stored) {
+                LastRow::Equal
+            } else {
+                LastRow::Unmatched
+            };
+            results.insert(forms[0].place.0 as i32, result);
+        }
+        if results.len() < windows.len() {
+            return Err(TableError::Unavailable(
+                "a record was removed while it was compared with the table".to_owned(),
+            ));
         }
         Ok(results)
     }

@@ -82,6 +82,7 @@ impl Reader {
     pub(crate) async fn poll<T: Transport>(
         &mut self,
         worker: &Worker<T>,
+        table: &Table<'_>,
     ) -> Result<std::result::Result<Vec<ConsumerRecord>, Rejection>> {
         let reason = match self
             .consumer
@@ -90,7 +91,9 @@ impl Reader {
             .map_err(TableError::from)
         {
             Err(TableError::Gap(reason)) => reason,
-            Ok(records) if !records.is_empty() => return self.admit(worker, records).await.map(Ok),
+            Ok(records) if !records.is_empty() => {
+                return self.admit(worker, table, records).await.map(Ok);
+            }
             result => return result.map(Ok),
         };
         let bounds = bounds(&self.consumer, &self.source.partitions).await?;
@@ -112,10 +115,11 @@ impl Reader {
     }
 
     /// Returns the records, or none if they must be read again. A broker that has restarted can have
-    /// returned from a backup, and reused both its offsets and its leader epoch.
+    /// returned from a backup, and reused its offsets, its leader epoch and its schema ids.
     async fn admit<T: Transport>(
         &mut self,
         worker: &Worker<T>,
+        table: &Table<'_>,
         records: Vec<ConsumerRecord>,
     ) -> Result<Vec<ConsumerRecord>> {
         let connections = self.consumer.connections_made().await?;
@@ -126,7 +130,7 @@ impl Reader {
         drop(records);
         let bounds = bounds(&self.consumer, &self.source.partitions).await?;
         let last_rows = worker
-            .compare_last_rows(&self.source, &bounds, &self.read)
+            .compare_last_rows(&self.source, &bounds, (&self.read, table))
             .await?;
         let is_replaced = last_rows.values().any(|row| *row != LastRow::Equal);
         let is_shorter = |(index, position): (&i32, &Position)| {
@@ -152,7 +156,7 @@ impl Reader {
     ) -> Result<()> {
         let bounds = bounds(&self.consumer, &self.source.partitions).await?;
         let mut last_rows = worker
-            .compare_last_rows(&self.source, &bounds, &self.read)
+            .compare_last_rows(&self.source, &bounds, (&self.read, table))
             .await?;
         // The consumer drops a position that the source has rejected, perhaps only for its epoch.
         let mut rejected = self.read.partitions.clone();
@@ -180,9 +184,10 @@ impl Reader {
 
     /// Notes records of one partition.
     pub(crate) fn note(&mut self, run: &[ConsumerRecord]) {
-        let partition = run.first().map(|first| first.partition);
-        if let Some(position) = partition.and_then(|index| self.read.partitions.get_mut(&index)) {
-            position.advance(run);
+        if let Some(last) = run.last()
+            && let Some(position) = self.read.partitions.get_mut(&last.partition)
+        {
+            *position = Position::after(last);
         }
     }
 

@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 
 use crate::error::{Result, TableError};
 use crate::last_rows::{LastRow, LastRows};
-use crate::metadata::Metadata;
 use crate::progress::{Position, Progress, history};
 use crate::table::Table;
 use crate::windows::Windows;
@@ -50,7 +49,9 @@ pub(crate) fn gap(index: i32, next: i64, (start, end): (i64, i64)) -> Option<Str
 }
 
 fn has_last_row(last_rows: &LastRows) -> bool {
-    last_rows.values().any(|row| *row != LastRow::Different)
+    last_rows
+        .values()
+        .any(|row| matches!(row, LastRow::Equal | LastRow::Repeated))
 }
 
 /// Compares pairs of a cluster id and a topic id. A topic keeps its id in a restored cluster, and old
@@ -73,15 +74,14 @@ impl<T: Transport> Worker<T> {
             .partitions
             .keys()
             .all(|index| bounds.contains_key(index));
-        let last_rows = self.compare_last_rows(source, bounds, committed).await?;
+        let last_rows = self
+            .compare_last_rows(source, bounds, (committed, table))
+            .await?;
         let is_same = is_same_topic(&committed.source, &source.ids);
         // A mirror has another id.
         let is_copy = !is_same
             && has_partitions
-            && (has_last_row(&last_rows)
-                || self
-                    .has_earlier_rows(source, bounds, table.metadata())
-                    .await?);
+            && (has_last_row(&last_rows) || self.has_earlier_rows(source, bounds, table).await?);
         let continues = !is_new && (is_same || is_copy);
         if continues && !has_partitions {
             return Err(TableError::Unavailable(
@@ -143,12 +143,7 @@ impl<T: Transport> Worker<T> {
                 self.require_stable(name).await?;
             }
             // A log that has returned from a backup can reuse its leader epochs.
-            let is_replaced = last_rows
-                .get(index)
-                .is_some_and(|row| *row != LastRow::Equal);
-            let replaced = is_replaced.then(|| {
-                format!("partition {index} was truncated: it has other records before offset {next} than the table")
-            });
+            let replaced = last_rows.get(index).and_then(|row| row.gap(*index, next));
             if let Some(gap) = gap(*index, next, (start, end)).or(replaced) {
                 accept(gap)?;
                 if next < start {
@@ -186,14 +181,8 @@ impl<T: Transport> Worker<T> {
             .newest_records(topic, Windows::new(), truncated)
             .await?;
         for (index, offset) in uncopied {
-            let position = match (newest.get(&index), progress.partitions.get(&index)) {
-                // Not `offset`, because the markers before that can be of a later leader epoch.
-                (Some(newest), Some(before)) => Position {
-                    timestamp_max: newest.timestamp_max.max(before.timestamp_max),
-                    ..*newest
-                },
-                _ => Position::at(offset),
-            };
+            // Not `offset` if possible, because the markers before that can be of a later leader epoch.
+            let position = newest.get(&index).copied().unwrap_or(Position::at(offset));
             progress.partitions.insert(index, position);
         }
         Ok(())
@@ -223,10 +212,12 @@ impl<T: Transport> Worker<T> {
         &self,
         source: &Source,
         bounds: &Bounds,
-        metadata: &Metadata,
+        table: &Table<'_>,
     ) -> Result<bool> {
-        for earlier in history(metadata) {
-            let last_rows = self.compare_last_rows(source, bounds, &earlier).await?;
+        for earlier in history(table.metadata()) {
+            let last_rows = self
+                .compare_last_rows(source, bounds, (&earlier, table))
+                .await?;
             if has_last_row(&last_rows) {
                 return Ok(true);
             }

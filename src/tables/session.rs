@@ -94,7 +94,7 @@ impl<'a, T: Transport> Session<'a, T> {
         let mut commit_at = Instant::now() + commit_interval;
         let mut remaining = u64::MAX;
         loop {
-            match self.reader.poll(self.worker).await? {
+            match self.reader.poll(self.worker, &self.table).await? {
                 Ok(records) => self.add_all(&records).await?,
                 Err(rejection) => self.handle_gap(rejection).await?,
             }

@@ -221,6 +221,14 @@ async fn a_rollback_resumes_from_its_snapshot_unless_that_has_no_offsets() {
     assert_eq!(site.contents().await.0, [0, 1, 2]);
 }
 
+#[test]
+fn a_position_opens_with_or_without_its_latest_timestamp() {
+    for json in ["[5,1,[4,77]]", "[5,1,[4,77],1800000000000]"] {
+        let position: Position = serde_json::from_str(json).unwrap();
+        assert_eq!(serde_json::to_string(&position).unwrap(), "[5,1,[4,77]]");
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn two_topics_never_share_a_table() {
     let site = Site::new(1);

@@ -29,7 +29,7 @@ pub struct Worker<T> {
     pub(crate) decoder: Decoder<T>,
     pub(crate) lake: Lake,
     pub(crate) memory: Memory,
-    /// Held by the one table that is being maintained.
+    /// Held by the one table whose files are being maintained or searched.
     pub(crate) maintenance: Mutex<()>,
 }
 

@@ -165,8 +165,7 @@ fn a_second_truncation_is_noticed_before_the_table_has_a_new_row() {
 
 #[tokio::test]
 async fn a_truncation_is_noticed_if_an_aborted_record_has_replaced_the_last_row() {
-    // Only in a compacted topic must the replacing record be newer than the rows.
-    for (policy, timestamp) in [("delete", 1), ("compact", 4)] {
+    for policy in ["delete", "compact"] {
         let site = Site::new(&[]);
         let settings = [("cleanup.policy", policy), ("retention.ms", "-1")];
         site.recreate(&settings);
@@ -175,7 +174,7 @@ async fn a_truncation_is_noticed_if_an_aborted_record_has_replaced_the_last_row(
             site.run(SYNC).expect(0, &[]);
         }
         site.recreate(&settings);
-        site.produce_keys(&[("a", 1), ("x", timestamp)]);
+        site.produce_keys(&[("a", 1), ("x", 1)]);
         let client = site.broker.client(&[]).unwrap();
         let producer = client.producer(&[("transactional.id", "id")]).unwrap();
         producer.init_transactions().await.unwrap();
@@ -191,7 +190,7 @@ async fn a_truncation_is_noticed_if_an_aborted_record_has_replaced_the_last_row(
 }
 
 #[test]
-fn a_table_whose_last_record_was_compacted_continues_without_reading_its_rows() {
+fn a_table_whose_last_record_was_compacted_reads_only_the_row_of_the_one_before() {
     let authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
     let site = Site::new(&[
         ("allow.everyone.if.no.acl.found", "true"),
@@ -203,16 +202,18 @@ fn a_table_whose_last_record_was_compacted_continues_without_reading_its_rows() 
         ("min.cleanable.dirty.ratio", "0"),
         ("segment.ms", "1"),
     ]);
-    site.produce_keys(&[("newest", 9), ("replaced", 1)]);
+    site.produce_keys(&[("oldest", 8)]);
+    site.run(SYNC).expect(0, &["committed 1 row"]);
+    // A worker that read this file would fail.
+    std::fs::remove_dir_all(site.workspace.path("lake/t/data")).unwrap();
+    site.produce_keys(&[("kept", 9), ("replaced", 1)]);
     site.run(SYNC).expect(0, &["committed 2 rows"]);
     let mut timestamps = (1..).map(|seconds| seconds * 1000);
     wait_until("compaction", || {
         site.produce_keys(&[("replaced", timestamps.next()?)]);
         let records = site.run("consume t -e --output json").expect(0, &[]).stdout;
-        (!records.contains(r#""offset":1,"#)).then_some(())
+        (!records.contains(r#""offset":2,"#)).then_some(())
     });
-    // Another engine may have changed the rows in any way.
-    std::fs::remove_dir_all(site.workspace.path("lake/t/data")).unwrap();
     let mut copy = site.workspace.command("cp", "-r lake lake-before");
     assert!(copy.status().unwrap().success());
     site.run(SYNC).expect(0, &["committed"]);

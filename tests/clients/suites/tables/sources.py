@@ -1,5 +1,6 @@
 """A table from Apache Kafka continues in a promoted mirror, stops at a truncation, and can be in Google's and Azure's stores."""
 
+import itertools
 import json
 import pathlib
 import shutil
@@ -64,6 +65,39 @@ def returning_source(node: harness.Milena) -> None:
             wait_until("the table stops", lambda worker=worker: "it has other records before offset 20" in worker.output())
             equal(values(topic), list(range(20)))
         worker.kill()
+
+
+def compacted_source(node: harness.Milena) -> None:
+    """Neither the leader epoch nor a timestamp shows this truncation, and compaction has removed the last row's record."""
+    topic = "compacted"
+    sync = ["tables", "sync", topic, *LAKE, "--until-end"]
+    timestamps = itertools.count(1000, 1000)
+
+    def write(key: str, number: int, timestamp: int = 1) -> None:
+        milena(node, "produce", topic, "--input", "json", stdin=json.dumps({"key": key, "value": number, "timestamp": timestamp}))
+
+    def has_lost_third_record() -> bool:
+        write("last", 102, next(timestamps))
+        return '"offset":2,' not in milena(node, "consume", topic, "-e", "--output", "json")
+
+    settings = ["cleanup.policy=compact", "min.cleanable.dirty.ratio=0", "segment.ms=1"]
+    milena(node, "topics", "create", topic, "-p", "1", *(f"--config={setting}" for setting in settings))
+    write("first", 0)
+    node.stop()
+    shutil.copytree(node.data_dir, "backup")
+    node.overrides.append("log.cleaner.backoff.ms=100")
+    node.start()
+    write("second", 1)
+    write("last", 2)
+    has(milena(node, *sync), "committed 3 rows")
+    restore(node)
+    node.overrides.pop()
+    write("second", 101)
+    write("last", 102)
+    wait_until("compaction", has_lost_third_record)
+    has(milena(node, *sync, status=1), "no row equals its last record before offset 3", "--skip-gaps")
+    milena(node, *sync, "--skip-gaps")
+    equal(values(topic)[:5], [0, 1, 2, 101, 102])
 
 
 def pass_deleted_records(node: harness.Milena, topic: str) -> None:
@@ -192,6 +226,9 @@ def run() -> None:
 
     with check("a running worker notices a restored source that has grown past its position in the same leader epoch"):
         returning_source(node)
+
+    with check("a table gets the records that were replayed into a compacted topic after a restore without the hold"):
+        compacted_source(node)
 
     with check("a restore with the hold stops a table although the topic has its last row again"):
         replayed_source(node)
