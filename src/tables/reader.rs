@@ -126,6 +126,7 @@ impl Reader {
         if connections == self.compared_connections {
             return Ok(records);
         }
+        worker.decoder.forget_topic(&records[0].topic);
         // The consumer's buffer can have records from both connections.
         drop(records);
         let bounds = bounds(&self.consumer, &self.source.partitions).await?;

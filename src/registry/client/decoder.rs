@@ -156,6 +156,13 @@ impl<T: Transport> Decoder<T> {
         self.numeric_keys.take();
     }
 
+    /// Makes the decoder look up all ids of a topic again.
+    pub fn forget_topic(&self, topic: &str) {
+        self.lookups
+            .borrow_mut()
+            .retain(|(.., name), _| **name != *topic);
+    }
+
     /// Returns `None` if the part has no schema id.
     ///
     /// # Errors

@@ -100,6 +100,34 @@ def compacted_source(node: harness.Milena) -> None:
     equal(values(topic)[:5], [0, 1, 2, 101, 102])
 
 
+def reused_schema_id(node: harness.Milena) -> None:
+    def write(field: str, *numbers: int) -> None:
+        schema = pathlib.Path("typed-value.avsc")
+        schema.write_text(json.dumps({"type": "record", "name": "Row", "fields": [{"name": field, "type": "long"}]}))
+        milena(node, "schemas", "register", schema)
+        milena(node, "produce", "typed", "--value-schema", stdin="".join(json.dumps({field: number}) + "\n" for number in numbers))
+
+    milena(node, "topics", "create", "typed", "-p", "1")
+    node.stop()
+    shutil.copytree(node.data_dir, "backup")
+    node.overrides += ["milena.registry.enable=true", "milena.registry.listener=127.0.0.1:0"]
+    node.start()
+    write("lost", 1)
+    worker = harness.Process("the worker", pathlib.Path("typed.log"))
+    options = ["--skip-gaps", "--commit-interval", "100ms", "--bootstrap-server", node.bootstrap]
+    worker.launch([harness.milena_binary(), "tables", "sync", "typed", *LAKE, *options])
+    wait_until("the worker commits", lambda: "committed 1 row" in worker.output())
+    worker.pause()
+    restore(node)
+    del node.overrides[-2:]
+    write("new", 2, 3)
+    worker.resume()
+    wait_until("the worker commits again", lambda: "committed 2 rows" in worker.output())
+    worker.stop()
+    rows = pyiceberg(str(pathlib.Path("moving-lake", "typed").absolute())).to_pylist()
+    equal({(row["lost"], row.get("new")) for row in rows}, {(1, None), (None, 2), (None, 3)})
+
+
 def pass_deleted_records(node: harness.Milena, topic: str) -> None:
     """Let a running worker skip records of partition 1. The table gets only the last one, which is 1004."""
     worker = harness.Process("the worker", pathlib.Path(f"{topic}.log"))
@@ -229,6 +257,9 @@ def run() -> None:
 
     with check("a table gets the records that were replayed into a compacted topic after a restore without the hold"):
         compacted_source(node)
+
+    with check("a running worker notices that a restored registry has reused a schema id"):
+        reused_schema_id(node)
 
     with check("a restore with the hold stops a table although the topic has its last row again"):
         replayed_source(node)
