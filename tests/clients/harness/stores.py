@@ -162,7 +162,7 @@ class Azurite(Store):
 
 
 class GoogleStorageMock(http.server.ThreadingHTTPServer):
-    """The part of Google's XML API that stores, lists and deletes whole objects. It does not verify the signature of a token."""
+    """The part of Google's XML API that stores, reads, lists and deletes objects. It does not verify the signature of a token."""
 
     def __init__(self, directory: pathlib.Path) -> None:
         super().__init__(("127.0.0.1", 0), GoogleStorageHandler)
@@ -201,7 +201,13 @@ class GoogleStorageHandler(http.server.BaseHTTPRequestHandler):
                 status, body = 404, b""
             else:
                 status, body = self.apply(key, body) if key else (200, self.listing(dict(urllib.parse.parse_qsl(url.query))))
-        self.send_response(status)
+        if status == 200 and "Range" in self.headers:
+            first, last = map(int, self.headers["Range"].removeprefix("bytes=").split("-"))
+            size, body = len(body), body[first : last + 1]
+            self.send_response(206)
+            self.send_header("Content-Range", f"bytes {first}-{first + len(body) - 1}/{size}")
+        else:
+            self.send_response(status)
         self.send_header("Content-Length", str(len(body)))
         self.send_header("ETag", f'"{hashlib.sha256(body).hexdigest()}"')
         self.send_header("Last-Modified", email.utils.formatdate(usegmt=True))
