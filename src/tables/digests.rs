@@ -2,7 +2,6 @@
 //! compared a window of offsets at a time.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
-use std::num::NonZero;
 
 use crate::columns::{Batch, Column, Layout, Leaf};
 use crate::error::{Result, TableError};
@@ -23,8 +22,6 @@ pub(crate) struct Row {
     /// The partition and the offset.
     pub place: (i64, i64),
     pub digest: u64,
-    /// In microseconds. It only narrows a search, so zero can count as unknown, which saves memory.
-    pub timestamp: Option<NonZero<i64>>,
     /// Set only for a record.
     pub leader_epoch: i32,
 }
@@ -69,28 +66,34 @@ impl Digester {
             else {
                 continue;
             };
-            let mut hasher = DefaultHasher::new();
-            (leaf.id, level - first_level).hash(&mut hasher);
             let number = column.numbers[index];
-            let is_float = matches!(leaf.primitive, Primitive::Float | Primitive::Double);
-            if leaf.primitive.is_bytes() {
-                column.bytes[column.range(index)].hash(&mut hasher);
-            } else if !(is_float && f64::from_bits(number.cast_unsigned()).is_nan()) {
-                number.hash(&mut hasher);
-            }
-            if Some(leaf.id) == self.timestamp {
-                row.timestamp = NonZero::new(number);
-            }
             match Some(leaf.id) {
                 id if id == self.partition => row.place.0 = number,
                 id if id == self.offset => row.place.1 = number,
                 // Its wording can change between releases.
                 id if id == self.error => {}
-                _ => row.digest = row.digest.wrapping_add(hasher.finish()),
+                _ => {
+                    let digest = hash(leaf, level - first_level, column, index);
+                    row.digest = row.digest.wrapping_add(digest);
+                }
             }
         }
         count
     }
+}
+
+/// Hashes the value at `index` of a column, which is at `level` within its row.
+fn hash(leaf: &Leaf, level: usize, column: &Column, index: usize) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    (leaf.id, level).hash(&mut hasher);
+    let number = column.numbers[index];
+    let is_float = matches!(leaf.primitive, Primitive::Float | Primitive::Double);
+    if leaf.primitive.is_bytes() {
+        column.bytes[column.range(index)].hash(&mut hasher);
+    } else if !(is_float && f64::from_bits(number.cast_unsigned()).is_nan()) {
+        number.hash(&mut hasher);
+    }
+    hasher.finish()
 }
 
 /// Returns the most offsets that the window of each of these partitions may have.
@@ -102,14 +105,6 @@ pub(crate) fn width_max(partitions: &Windows, mappings: &[Mapping]) -> i64 {
 pub(crate) fn at(rows: &[Row], place: (i64, i64)) -> &[Row] {
     &rows[rows.partition_point(|row| row.place < place)
         ..rows.partition_point(|row| row.place <= place)]
-}
-
-/// Whether the sorted rows have one of the forms of a record.
-pub(crate) fn is_stored(forms: &[Row], stored: &[Row]) -> bool {
-    let rows = at(stored, forms[0].place);
-    forms
-        .iter()
-        .any(|form| rows.iter().any(|row| row.digest == form.digest))
 }
 
 impl<T: Transport> Worker<T> {

@@ -1,7 +1,7 @@
 //! Finds where a truncated log begins to differ from its table, so that the table also gets the
 //! records that have replaced the lost ones.
 
-use crate::digests::{is_stored, width_max};
+use crate::digests::{Row, at, width_max};
 use crate::error::Result;
 use crate::progress::{Offsets, Progress};
 use crate::table::Table;
@@ -58,4 +58,11 @@ impl<T: Transport> Worker<T> {
             }
         }
     }
+}
+
+fn is_stored(forms: &[Row], stored: &[Row]) -> bool {
+    let rows = at(stored, forms[0].place);
+    forms
+        .iter()
+        .any(|form| rows.iter().any(|row| row.digest == form.digest))
 }

@@ -15,8 +15,9 @@ pub enum TableError {
     /// The source, its registry, the store or the catalog has failed, and may recover.
     #[error("{0}")]
     Unavailable(String),
-    /// Another worker has written the same records, or the table was rolled back or replaced.
-    #[error("the table has changed, so its worker continues from the table's offsets")]
+    /// Another worker has written the same records, the table was rolled back or replaced, or the topic
+    /// must be compared with it again.
+    #[error("the table or its topic has changed, so the worker continues from the table's offsets")]
     Overtaken,
     /// The topic lacks the records that follow those in the table.
     #[error("{0}")]

@@ -1,65 +1,48 @@
 //! Checks whether a topic still has the records that a table has copied from it.
 //!
-//! The table's progress decides, unless compaction has removed the record of a last row. Only then are
-//! rows read, because other engines may change them.
+//! It uses only the table's progress. Other engines may change the rows, so `older_rows` reads them
+//! only if the progress cannot decide.
 
 use std::collections::BTreeMap;
 
-use crate::digests::is_stored;
-use crate::error::{Result, TableError};
+use crate::error::Result;
 use crate::progress::{Position, Progress};
 use crate::resume::Bounds;
-use crate::table::Table;
 use crate::windows::{WIDTH_MIN, WindowReader, Windows, take_last};
 use crate::worker::{Source, Worker};
 use milena_registry::client::Transport;
 use milena_wire::model::TopicPartition;
 
 /// The bytes of each partition in one fetch.
-const FETCH_BYTES: usize = 16 << 10;
+pub(crate) const FETCH_BYTES: usize = 16 << 10;
 
-/// How a partition's newest record before the table's position compares with the table.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// How a partition's newest record before the table's position compares with the table's last row.
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum LastRow {
     Equal,
     /// Equal, but written again in a later leader epoch, so the records before it can differ.
     Repeated,
     Different,
-    /// The record is older than the last row, and no row equals it.
-    Unmatched,
-}
-
-impl LastRow {
-    /// Describes why a partition with this result cannot continue at `next`.
-    pub(crate) fn gap(self, index: i32, next: i64) -> Option<String> {
-        match self {
-            LastRow::Equal => None,
-            LastRow::Repeated | LastRow::Different => Some(format!(
-                "partition {index} was truncated: it has other records before offset {next} than the table"
-            )),
-            LastRow::Unmatched => Some(format!(
-                "partition {index} was truncated, or another engine has changed its rows: no row equals its last record before offset {next}"
-            )),
-        }
-    }
+    /// The offset and the fingerprint of an earlier record. Compaction may have removed the later ones.
+    Older(i64, u32),
+    /// Why the rows cannot show whether an earlier record was copied.
+    Unknown(String),
 }
 
 /// A partition is omitted if retention or compaction can explain that it has no record to compare.
 pub(crate) type LastRows = BTreeMap<i32, LastRow>;
 
-/// Returns `None` if the record can be one that was copied before the last row.
-fn compare(position: &Position, newest: &Position) -> Option<LastRow> {
-    let offset = |position: &Position| position.last_row.map(|(offset, _)| offset);
+fn compare(position: &Position, newest: &Position) -> LastRow {
     let has_later_epoch = position.precedes(newest.leader_epoch);
-    if newest.last_row == position.last_row {
-        Some(if has_later_epoch {
-            LastRow::Repeated
-        } else {
-            LastRow::Equal
-        })
-    } else {
+    let is_newer = has_later_epoch || newest.timestamp_max > position.timestamp_max;
+    match (newest.last_row, position.last_row) {
+        (record, row) if record == row && has_later_epoch => LastRow::Repeated,
+        (record, row) if record == row => LastRow::Equal,
+        (Some((offset, fingerprint)), Some((last, _))) if offset < last && !is_newer => {
+            LastRow::Older(offset, fingerprint)
+        }
         // The offsets after the last row had only markers and aborted records when they were read.
-        (has_later_epoch || offset(newest) >= offset(position)).then_some(LastRow::Different)
+        _ => LastRow::Different,
     }
 }
 
@@ -68,7 +51,7 @@ impl<T: Transport> Worker<T> {
         &self,
         source: &Source,
         bounds: &Bounds,
-        (progress, table): (&Progress, &Table<'_>),
+        progress: &Progress,
     ) -> Result<LastRows> {
         let Some(first) = source.partitions.first() else {
             return Ok(LastRows::new());
@@ -91,60 +74,17 @@ impl<T: Transport> Worker<T> {
         let mut missing = BTreeMap::new();
         for index in compared {
             let position = &progress.partitions[&index];
-            let found = newest.get(&index);
-            if let Some(result) = found.and_then(|newest| compare(position, newest)) {
-                results.insert(index, result);
-            } else if let Some((offset, _)) = position.last_row {
+            let result = newest.get(&index).map(|newest| compare(position, newest));
+            if let (None | Some(LastRow::Older(..)), Some((offset, _))) =
+                (&result, position.last_row)
+            {
                 missing.insert(TopicPartition::new(&*first.topic, index), offset);
             }
+            results.extend(result.map(|result| (index, result)));
         }
         missing.retain(|name, offset| *offset >= bounds[&name.partition].0);
         for name in self.unexplained(&first.topic, missing).await? {
             results.insert(name.partition, LastRow::Different);
-        }
-        let undecided = |(index, newest): (i32, Position)| {
-            let (offset, _) = newest.last_row.filter(|_| !results.contains_key(&index))?;
-            Some((index.into(), offset..offset + 1))
-        };
-        let older = Windows::from_iter(newest.into_iter().filter_map(undecided));
-        if !older.is_empty() {
-            results.extend(Box::pin(self.compare_with_rows(&first.topic, &older, table)).await?);
-        }
-        Ok(results)
-    }
-
-    /// Looks in the table for the one record in each window.
-    async fn compare_with_rows(
-        &self,
-        topic: &str,
-        windows: &Windows,
-        table: &Table<'_>,
-    ) -> Result<LastRows> {
-        let consumer = self.consumer("earliest", FETCH_BYTES)?;
-        let read = self
-            .topic_rows(
-                &consumer,
-                (topic, &table.mappings()?),
-                &table.layout,
-                windows,
-            )
-            .await?;
-        // A row group of another engine can need all the memory for maintenance.
-        let _turn = self.maintenance.lock().await;
-        let stored = table.rows_like(&read).await?;
-        let mut results = LastRows::new();
-        for forms in read.chunk_by(|one, next| one.place == next.place) {
-            let result = if is_stored(forms, &stored) {
-                LastRow::Equal
-            } else {
-                LastRow::Unmatched
-            };
-            results.insert(forms[0].place.0 as i32, result);
-        }
-        if results.len() < windows.len() {
-            return Err(TableError::Unavailable(
-                "a record was removed while it was compared with the table".to_owned(),
-            ));
         }
         Ok(results)
     }

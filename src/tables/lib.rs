@@ -19,6 +19,7 @@ mod maintenance;
 mod manifest;
 mod mapping;
 mod metadata;
+mod older_rows;
 mod progress;
 mod reader;
 mod resume;

@@ -5,12 +5,11 @@
 
 use std::collections::BTreeMap;
 
-use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Result, TableError, unreadable};
 use crate::metadata::Metadata;
-use milena_wire::model::LeaderEpoch;
+use milena_wire::model::{LeaderEpoch, Timestamp};
 use milena_wire::record::ConsumerRecord;
 
 pub(crate) const KEY: &str = "milena.progress";
@@ -36,23 +35,30 @@ pub(crate) struct Position {
     pub leader_epoch: i32,
     /// The offset and the checksum of the last row, by which a copy of the topic is recognized.
     pub last_row: Option<(i64, u32)>,
+    /// The latest timestamp of the rows, by which replaced records are recognized after compaction.
+    pub timestamp_max: i64,
 }
 
-/// The last element is no longer written. It was the latest timestamp of the rows.
 #[derive(Serialize, Deserialize)]
 struct Stored(
     i64,
     i32,
     Option<(i64, u32)>,
-    #[serde(default, skip_serializing)] IgnoredAny,
+    #[serde(default = "unknown_timestamp")] i64,
 );
 
+/// No record is later than this, so none counts as replaced.
+fn unknown_timestamp() -> i64 {
+    i64::MAX
+}
+
 impl From<Stored> for Position {
-    fn from(Stored(next_offset, leader_epoch, last_row, _): Stored) -> Position {
+    fn from(Stored(next_offset, leader_epoch, last_row, timestamp_max): Stored) -> Position {
         Position {
             next_offset,
             leader_epoch,
             last_row,
+            timestamp_max,
         }
     }
 }
@@ -63,7 +69,7 @@ impl From<Position> for Stored {
             position.next_offset,
             position.leader_epoch,
             position.last_row,
-            IgnoredAny,
+            position.timestamp_max,
         )
     }
 }
@@ -119,6 +125,7 @@ impl Position {
             next_offset,
             leader_epoch: LeaderEpoch::NONE.0,
             last_row: None,
+            timestamp_max: Timestamp::NONE.0,
         }
     }
 
@@ -127,11 +134,23 @@ impl Position {
             next_offset: record.offset.0 + 1,
             leader_epoch: record.leader_epoch.0,
             last_row: Some((record.offset.0, record.fingerprint())),
+            timestamp_max: record.timestamp.0,
         }
     }
 
     /// Whether the table's records are known to be from earlier leader epochs than this one.
     pub(crate) fn precedes(&self, leader_epoch: i32) -> bool {
         (0..leader_epoch).contains(&self.leader_epoch)
+    }
+
+    /// Moves past the next records of the partition.
+    pub(crate) fn advance(&mut self, run: &[ConsumerRecord]) {
+        if let Some(last) = run.last() {
+            let timestamps = run.iter().map(|record| record.timestamp.0);
+            *self = Position {
+                timestamp_max: timestamps.fold(self.timestamp_max, i64::max),
+                ..Position::after(last)
+            };
+        }
     }
 }

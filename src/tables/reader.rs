@@ -6,7 +6,7 @@
 use tokio::time::Instant;
 
 use crate::error::{Result, TableError};
-use crate::last_rows::LastRow;
+use crate::last_rows::{LastRow, LastRows};
 use crate::progress::{Offsets, Position, Progress};
 use crate::resume::{Bounds, Comparison, bounds, gap};
 use crate::table::Table;
@@ -16,11 +16,15 @@ use milena_registry::client::Transport;
 use milena_wire::model::{LeaderEpoch, Offset, TopicPartition};
 use milena_wire::record::ConsumerRecord;
 
-/// Why the source has rejected a position.
+/// Why a reader cannot continue at its positions.
 pub(crate) enum Rejection {
     Deleted(String),
     Truncated(String),
+    /// Only the rows can show whether the source still has the records that were read.
+    Compacted,
 }
+
+type Polled = std::result::Result<Vec<ConsumerRecord>, Rejection>;
 
 pub(crate) struct Reader {
     source: Source,
@@ -29,6 +33,8 @@ pub(crate) struct Reader {
     consumer: Consumer,
     /// The connections that the consumer had made when the last rows were compared.
     compared_connections: u64,
+    /// The results at its start, which the table has confirmed or the user has accepted.
+    accepted: LastRows,
     /// The positions after the records that have been noted.
     pub read: Progress,
     /// The positions that were not at the end at the last check for a stall, and the time of the next.
@@ -46,13 +52,23 @@ impl Reader {
         let consumer = worker.consumer("none", FETCH_BYTES)?;
         // They must be newer than the table's offsets, which another worker may be raising.
         let bounds = bounds(&consumer, &source.partitions).await?;
-        let read = worker.resume(&source, &bounds, committed, accept).await?;
+        let accepted = worker
+            .compare_last_rows(&source, &bounds, committed.0)
+            .await?;
+        let comparison = Comparison {
+            bounds: &bounds,
+            last_rows: &accepted,
+        };
+        let read = worker
+            .resume(&source, comparison, committed, accept)
+            .await?;
         consumer.assign(source.partitions.clone()).await?;
         let reader = Reader {
             source,
             bounds,
             consumer,
             compared_connections: 0,
+            accepted,
             read,
             waiting: (Offsets::new(), Instant::now() + STALL_TIME / 2),
         };
@@ -79,11 +95,7 @@ impl Reader {
     }
 
     /// The caller notes the records that it takes, and takes all before it calls another method.
-    pub(crate) async fn poll<T: Transport>(
-        &mut self,
-        worker: &Worker<T>,
-        table: &Table<'_>,
-    ) -> Result<std::result::Result<Vec<ConsumerRecord>, Rejection>> {
+    pub(crate) async fn poll<T: Transport>(&mut self, worker: &Worker<T>) -> Result<Polled> {
         let reason = match self
             .consumer
             .poll(POLL_TIME)
@@ -91,9 +103,7 @@ impl Reader {
             .map_err(TableError::from)
         {
             Err(TableError::Gap(reason)) => reason,
-            Ok(records) if !records.is_empty() => {
-                return self.admit(worker, table, records).await.map(Ok);
-            }
+            Ok(records) if !records.is_empty() => return self.admit(worker, records).await,
             result => return result.map(Ok),
         };
         let bounds = bounds(&self.consumer, &self.source.partitions).await?;
@@ -119,21 +129,22 @@ impl Reader {
     async fn admit<T: Transport>(
         &mut self,
         worker: &Worker<T>,
-        table: &Table<'_>,
         records: Vec<ConsumerRecord>,
-    ) -> Result<Vec<ConsumerRecord>> {
+    ) -> Result<Polled> {
         let connections = self.consumer.connections_made().await?;
         if connections == self.compared_connections {
-            return Ok(records);
+            return Ok(Ok(records));
         }
         worker.decoder.forget_topic(&records[0].topic);
         // The consumer's buffer can have records from both connections.
         drop(records);
         let bounds = bounds(&self.consumer, &self.source.partitions).await?;
         let last_rows = worker
-            .compare_last_rows(&self.source, &bounds, (&self.read, table))
+            .compare_last_rows(&self.source, &bounds, &self.read)
             .await?;
-        let is_replaced = last_rows.values().any(|row| *row != LastRow::Equal);
+        let is_replaced = last_rows
+            .values()
+            .any(|row| matches!(row, LastRow::Repeated | LastRow::Different));
         let is_shorter = |(index, position): (&i32, &Position)| {
             bounds
                 .get(index)
@@ -145,8 +156,14 @@ impl Reader {
                 "the source no longer has records that were read from it".to_owned(),
             ));
         }
+        if last_rows
+            .iter()
+            .any(|(index, row)| *row != LastRow::Equal && self.accepted.get(index) != Some(row))
+        {
+            return Ok(Err(Rejection::Compacted));
+        }
         self.compared_connections = connections;
-        self.seek().await.map(|()| Vec::new())
+        self.seek().await.map(|()| Ok(Vec::new()))
     }
 
     /// Continues at the first records that the table lacks. It must have all that have been read.
@@ -156,9 +173,11 @@ impl Reader {
         table: &Table<'_>,
     ) -> Result<()> {
         let bounds = bounds(&self.consumer, &self.source.partitions).await?;
-        let mut last_rows = worker
-            .compare_last_rows(&self.source, &bounds, (&self.read, table))
+        let last_rows = worker
+            .compare_last_rows(&self.source, &bounds, &self.read)
             .await?;
+        let mut last_rows =
+            Box::pin(worker.compare_older_rows(&self.source, last_rows, table)).await?;
         // The consumer drops a position that the source has rejected, perhaps only for its epoch.
         let mut rejected = self.read.partitions.clone();
         for name in self.consumer.positions().await?.keys() {
@@ -185,10 +204,9 @@ impl Reader {
 
     /// Notes records of one partition.
     pub(crate) fn note(&mut self, run: &[ConsumerRecord]) {
-        if let Some(last) = run.last()
-            && let Some(position) = self.read.partitions.get_mut(&last.partition)
-        {
-            *position = Position::after(last);
+        let partition = run.first().map(|first| first.partition);
+        if let Some(position) = partition.and_then(|index| self.read.partitions.get_mut(&index)) {
+            position.advance(run);
         }
     }
 

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use crate::error::{Result, TableError};
 use crate::last_rows::{LastRow, LastRows};
+use crate::metadata::Metadata;
 use crate::progress::{Position, Progress, history};
 use crate::table::Table;
 use crate::windows::Windows;
@@ -65,7 +66,7 @@ impl<T: Transport> Worker<T> {
     pub(crate) async fn resume(
         &self,
         source: &Source,
-        bounds: &Bounds,
+        Comparison { bounds, last_rows }: Comparison<'_>,
         (committed, table): (&Progress, &Table<'_>),
         accept: &dyn Fn(String) -> Result<()>,
     ) -> Result<Progress> {
@@ -74,14 +75,15 @@ impl<T: Transport> Worker<T> {
             .partitions
             .keys()
             .all(|index| bounds.contains_key(index));
-        let last_rows = self
-            .compare_last_rows(source, bounds, (committed, table))
-            .await?;
+        let last_rows = Box::pin(self.compare_older_rows(source, last_rows.clone(), table)).await?;
         let is_same = is_same_topic(&committed.source, &source.ids);
         // A mirror has another id.
         let is_copy = !is_same
             && has_partitions
-            && (has_last_row(&last_rows) || self.has_earlier_rows(source, bounds, table).await?);
+            && (has_last_row(&last_rows)
+                || self
+                    .has_earlier_rows(source, bounds, table.metadata())
+                    .await?);
         let continues = !is_new && (is_same || is_copy);
         if continues && !has_partitions {
             return Err(TableError::Unavailable(
@@ -143,7 +145,19 @@ impl<T: Transport> Worker<T> {
                 self.require_stable(name).await?;
             }
             // A log that has returned from a backup can reuse its leader epochs.
-            let replaced = last_rows.get(index).and_then(|row| row.gap(*index, next));
+            let replaced = match last_rows.get(index) {
+                None | Some(LastRow::Equal) => None,
+                // Another engine is the likelier cause, so the position stays, and no row is copied again.
+                Some(LastRow::Unknown(reason)) => {
+                    accept(format!(
+                        "partition {index} cannot be compared with the table after its compaction: {reason}; records before offset {next} can be missing only if the source has returned from a backup"
+                    ))?;
+                    None
+                }
+                Some(_) => Some(format!(
+                    "partition {index} was truncated: it has other records before offset {next} than the table"
+                )),
+            };
             if let Some(gap) = gap(*index, next, (start, end)).or(replaced) {
                 accept(gap)?;
                 if next < start {
@@ -181,8 +195,14 @@ impl<T: Transport> Worker<T> {
             .newest_records(topic, Windows::new(), truncated)
             .await?;
         for (index, offset) in uncopied {
-            // Not `offset` if possible, because the markers before that can be of a later leader epoch.
-            let position = newest.get(&index).copied().unwrap_or(Position::at(offset));
+            let position = match (newest.get(&index), progress.partitions.get(&index)) {
+                // Not `offset`, because the markers before that can be of a later leader epoch.
+                (Some(newest), Some(before)) => Position {
+                    timestamp_max: newest.timestamp_max.max(before.timestamp_max),
+                    ..*newest
+                },
+                _ => Position::at(offset),
+            };
             progress.partitions.insert(index, position);
         }
         Ok(())
@@ -212,12 +232,10 @@ impl<T: Transport> Worker<T> {
         &self,
         source: &Source,
         bounds: &Bounds,
-        table: &Table<'_>,
+        metadata: &Metadata,
     ) -> Result<bool> {
-        for earlier in history(table.metadata()) {
-            let last_rows = self
-                .compare_last_rows(source, bounds, (&earlier, table))
-                .await?;
+        for earlier in history(metadata) {
+            let last_rows = self.compare_last_rows(source, bounds, &earlier).await?;
             if has_last_row(&last_rows) {
                 return Ok(true);
             }

@@ -5,7 +5,7 @@
 use std::rc::Rc;
 
 use crate::columns::{Binding, Layout};
-use crate::error::Result;
+use crate::error::{Result, TableError};
 use milena_registry::client::{Decoder, Error as RegistryError, Transport};
 use milena_registry::typed::{Member, Shape, Tape, Token};
 use milena_wire::record::ConsumerRecord;
@@ -62,8 +62,13 @@ pub(crate) fn members(shape: Option<&Shape>) -> Vec<Member> {
     members
 }
 
+/// The failure if a row cannot be bound although the table has been extended for it.
+pub(crate) fn unbound() -> TableError {
+    TableError::Invalid("the table's schema has a column that Milena cannot write".to_owned())
+}
+
 /// Returns the timestamp of a record, if it has a valid one.
-fn millis(record: &ConsumerRecord) -> Option<i64> {
+pub(crate) fn millis(record: &ConsumerRecord) -> Option<i64> {
     Some(record.timestamp.0).filter(|millis| (0..TIME_END).contains(millis))
 }
 

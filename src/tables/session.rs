@@ -94,7 +94,7 @@ impl<'a, T: Transport> Session<'a, T> {
         let mut commit_at = Instant::now() + commit_interval;
         let mut remaining = u64::MAX;
         loop {
-            match self.reader.poll(self.worker, &self.table).await? {
+            match self.reader.poll(self.worker).await? {
                 Ok(records) => self.add_all(&records).await?,
                 Err(rejection) => self.handle_gap(rejection).await?,
             }
@@ -157,6 +157,8 @@ impl<'a, T: Transport> Session<'a, T> {
             // The buffer has the only copy of its records.
             Rejection::Deleted(gap) => self.commit().await.and(Err(TableError::Gap(gap))),
             Rejection::Truncated(gap) => Err(TableError::Gap(gap)),
+            // The next session compares the topic with the rows, so it needs those of the buffer too.
+            Rejection::Compacted => self.commit().await.and(Err(TableError::Overtaken)),
         }
     }
 
@@ -169,12 +171,7 @@ impl<'a, T: Transport> Session<'a, T> {
         }
         self.undecodable += u64::from(self.rows.has_error());
         let layout = &self.table.layout;
-        let unbound = || {
-            TableError::Invalid(
-                "the table's schema has a column that Milena cannot write".to_owned(),
-            )
-        };
-        let (binding, tape, start) = self.rows.bind(layout).ok_or_else(unbound)?;
+        let (binding, tape, start) = self.rows.bind(layout).ok_or_else(rows::unbound)?;
         self.buffer.add(rows::day(record), layout, |batch| {
             batch.append(layout, binding, tape, start)
         });

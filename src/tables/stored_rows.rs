@@ -2,20 +2,24 @@
 //!
 //! Rows that another engine has marked as deleted are included.
 
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeInclusive};
 
 use crate::columns::Leaf;
 use crate::data_file::{DataFileReader, RowGroups, bounds};
-use crate::digests::{Digester, Row, at};
-use crate::error::Result;
-use crate::manifest::Entry;
+use crate::digests::{Digester, Row};
+use crate::error::{Result, TableError, unreadable};
+use crate::manifest::{DataFile, Entry};
 use crate::table::Table;
 use crate::windows::Windows;
 
+/// The number of rows whose places are read at a time. A row group can have many millions.
+pub(crate) const SLICE_ROWS: usize = 1 << 17;
+
 /// The values that a file or a row group can have.
-struct Extent {
-    offsets: RangeInclusive<i64>,
-    timestamps: RangeInclusive<i64>,
+pub(crate) struct Extent {
+    pub offsets: RangeInclusive<i64>,
+    /// In microseconds.
+    pub timestamps: RangeInclusive<i64>,
 }
 
 impl Extent {
@@ -31,6 +35,77 @@ impl Extent {
         }
     }
 }
+
+/// Selects rows of a table.
+pub(crate) struct Search<'a> {
+    /// Whether to leave out the files of other engines.
+    pub is_own_only: bool,
+    pub may_have: &'a dyn Fn(&Extent) -> bool,
+    /// Gets the partition and the offset of each row in the row groups that remain.
+    pub is_wanted: &'a mut dyn FnMut((i64, i64)) -> bool,
+}
+
+/// Some rows of a row group.
+pub(crate) struct Selection<'a> {
+    /// Whether a worker has written their file.
+    pub is_own: bool,
+    digester: &'a Digester,
+    group: &'a DataFileReader,
+    ranges: Vec<Range<usize>>,
+}
+
+impl Selection<'_> {
+    /// Returns the rows, with only these columns.
+    pub(crate) fn rows<'l>(&self, leaves: impl IntoIterator<Item = &'l Leaf>) -> Result<Vec<Row>> {
+        let without_place = Row {
+            place: (-1, -1),
+            ..Row::default()
+        };
+        let mut rows = vec![without_place; self.ranges.iter().map(Range::len).sum()];
+        for leaf in leaves {
+            let mut done = 0;
+            self.group.read_rows(leaf, &self.ranges, &mut |chunk| {
+                let rest = rows.get_mut(done..).unwrap_or_default();
+                done += self.digester.add(leaf, &chunk, rest);
+                Ok(())
+            })?;
+        }
+        Ok(rows)
+    }
+
+    /// Returns the rows without their digests.
+    pub(crate) fn places(&self, leaves: &[Leaf]) -> Result<Vec<Row>> {
+        let ids = [self.digester.partition, self.digester.offset];
+        self.rows(leaves.iter().filter(|leaf| ids.contains(&Some(leaf.id))))
+    }
+
+    /// Selects those of all rows in the group that are wanted.
+    async fn select(
+        &mut self,
+        leaves: &[Leaf],
+        is_wanted: &mut dyn FnMut((i64, i64)) -> bool,
+    ) -> Result<()> {
+        let count = self.group.rows() as usize;
+        let mut wanted: Vec<Range<usize>> = Vec::new();
+        for start in (0..count).step_by(SLICE_ROWS) {
+            self.ranges.clear();
+            self.ranges.push(start..count.min(start + SLICE_ROWS));
+            for (index, row) in (start..).zip(self.places(leaves)?) {
+                match wanted.last_mut() {
+                    _ if !is_wanted(row.place) => {}
+                    Some(last) if last.end == index => last.end += 1,
+                    _ => wanted.push(index..index + 1),
+                }
+            }
+            // The other tables share this thread.
+            tokio::task::yield_now().await;
+        }
+        self.ranges = wanted;
+        Ok(())
+    }
+}
+
+type Visitor<'a> = &'a mut dyn FnMut(&Selection<'_>) -> Result<()>;
 
 impl Table<'_> {
     /// Returns an offset above those of all rows.
@@ -51,100 +126,104 @@ impl Table<'_> {
 
     /// Returns the rows in the windows, sorted.
     pub(crate) async fn rows_in(&self, windows: &Windows) -> Result<Vec<Row>> {
-        let overlaps = |Extent { offsets, .. }: &Extent| {
-            let mut windows = windows.values();
-            windows.any(|window| *offsets.start() < window.end && *offsets.end() >= window.start)
+        let search = Search {
+            is_own_only: false,
+            may_have: &|Extent { offsets, .. }| {
+                let mut windows = windows.values();
+                windows
+                    .any(|window| *offsets.start() < window.end && *offsets.end() >= window.start)
+            },
+            is_wanted: &mut |(partition, offset)| {
+                let window = windows.get(&partition);
+                window.is_some_and(|window| window.contains(&offset))
+            },
         };
-        let is_inside = |row: &Row| {
-            let window = windows.get(&row.place.0);
-            window.is_some_and(|window| window.contains(&row.place.1))
-        };
-        self.find_rows(&overlaps, &is_inside).await
-    }
-
-    /// Returns the rows that can equal one of a few sorted records. The offsets alone would select most
-    /// files if the partitions differ in length.
-    pub(crate) async fn rows_like(&self, records: &[Row]) -> Result<Vec<Row>> {
-        let has_one = |Extent {
-                           offsets,
-                           timestamps,
-                       }: &Extent| {
-            records.iter().any(|record| {
-                offsets.contains(&record.place.1)
-                    && record
-                        .timestamp
-                        .is_none_or(|time| timestamps.contains(&time.get()))
-            })
-        };
-        self.find_rows(&has_one, &|row| !at(records, row.place).is_empty())
-            .await
-    }
-
-    /// Visits every row, without its digest.
-    pub(crate) async fn visit_places(&self, visit: &mut dyn FnMut(&Row)) -> Result<()> {
-        let digester = Digester::new(&self.layout);
-        let is_place =
-            |leaf: &&Leaf| [digester.partition, digester.offset].contains(&Some(leaf.id));
-        let leaves = Vec::from_iter(self.layout.leaves.iter().filter(is_place));
-        self.visit_rows(&leaves, &|_| true, visit).await
-    }
-
-    async fn find_rows(
-        &self,
-        may_have: &dyn Fn(&Extent) -> bool,
-        is_wanted: &dyn Fn(&Row) -> bool,
-    ) -> Result<Vec<Row>> {
-        let leaves = Vec::from_iter(&self.layout.leaves);
         let mut found = Vec::new();
-        let mut keep = |row: &Row| found.extend(is_wanted(row).then_some(*row));
-        self.visit_rows(&leaves, may_have, &mut keep).await?;
+        let mut keep = |selection: &Selection<'_>| {
+            found.extend(selection.rows(&self.layout.leaves)?);
+            Ok(())
+        };
+        self.search(search, &mut keep).await?;
         found.sort_unstable_by_key(|row| row.place);
         Ok(found)
     }
 
-    async fn visit_rows(
-        &self,
-        leaves: &[&Leaf],
-        may_have: &dyn Fn(&Extent) -> bool,
-        visit: &mut dyn FnMut(&Row),
-    ) -> Result<()> {
+    /// Visits the partition and the offset of every row.
+    pub(crate) async fn visit_places(&self, visit: &mut dyn FnMut((i64, i64))) -> Result<()> {
+        let search = Search {
+            is_own_only: false,
+            may_have: &|_| true,
+            is_wanted: &mut |place| {
+                visit(place);
+                false
+            },
+        };
+        self.search(search, &mut |_| Ok(())).await
+    }
+
+    /// Visits the wanted rows of each row group that has some.
+    pub(crate) async fn search(&self, mut search: Search<'_>, visit: Visitor<'_>) -> Result<()> {
         let digester = Digester::new(&self.layout);
-        let is_wanted = |group: &_| may_have(&Extent::new(&digester, &|id| bounds(group, id)));
         for manifest in self.draft().await?.manifests {
             let mut files = Vec::new();
             let select = |Entry { data_file, .. }| {
-                if may_have(&Extent::new(&digester, &|id| data_file.bounds(id))) {
-                    files.push((data_file.file_path, data_file.file_size_in_bytes));
+                let is_own = self.written_at(&data_file.file_path).is_some();
+                let extent = Extent::new(&digester, &|id| data_file.bounds(id));
+                if (is_own || !search.is_own_only) && (search.may_have)(&extent) {
+                    let metrics = Default::default();
+                    files.push(DataFile {
+                        metrics,
+                        ..data_file
+                    });
                 }
             };
             if manifest.content == 0 {
                 self.read_manifest(&manifest, select).await?;
             }
-            for (url, size) in files {
-                let mut groups = RowGroups::open(&self.lake.warehouse, &url, size).await?;
-                while let Some(group) = groups.next(&is_wanted).await? {
-                    digest(&digester, &group, leaves)?
-                        .iter()
-                        .for_each(&mut *visit);
+            for file in files {
+                match self.search_file(&file, &mut search, visit).await {
+                    Err(TableError::Invalid(cause)) => {
+                        return Err(unreadable(&file.file_path, cause));
+                    }
+                    result => result?,
                 }
             }
         }
         Ok(())
     }
-}
 
-fn digest(digester: &Digester, group: &DataFileReader, leaves: &[&Leaf]) -> Result<Vec<Row>> {
-    let without_place = Row {
-        place: (-1, -1),
-        ..Row::default()
-    };
-    let mut rows = vec![without_place; group.rows() as usize];
-    for leaf in leaves {
-        let mut done = 0;
-        group.read_column(leaf, &mut |chunk| {
-            done += digester.add(leaf, &chunk, rows.get_mut(done..).unwrap_or_default());
-            Ok(())
-        })?;
+    async fn search_file(
+        &self,
+        file: &DataFile,
+        search: &mut Search<'_>,
+        visit: Visitor<'_>,
+    ) -> Result<()> {
+        let url = &file.file_path;
+        if !file.file_format.eq_ignore_ascii_case("parquet") {
+            return Err(TableError::Invalid(format!(
+                "it has the format {}",
+                file.file_format
+            )));
+        }
+        let digester = Digester::new(&self.layout);
+        let may_have = search.may_have;
+        let may_have = |group: &_| may_have(&Extent::new(&digester, &|id| bounds(group, id)));
+        let mut groups =
+            RowGroups::open(&self.lake.warehouse, url, file.file_size_in_bytes).await?;
+        while let Some(group) = groups.next(&may_have).await? {
+            let mut selection = Selection {
+                is_own: self.written_at(url).is_some(),
+                digester: &digester,
+                group: &group,
+                ranges: Vec::new(),
+            };
+            selection
+                .select(&self.layout.leaves, search.is_wanted)
+                .await?;
+            if !selection.ranges.is_empty() {
+                visit(&selection)?;
+            }
+        }
+        Ok(())
     }
-    Ok(rows)
 }

@@ -15,6 +15,7 @@ use crate::lake::{Lake, Outside};
 use crate::metadata::{MAIN, Reference, Update};
 use crate::progress::{self, Position, Progress};
 use crate::rows::own_columns;
+use crate::stored_rows::SLICE_ROWS;
 use crate::table::{Table, added};
 use crate::warehouse::Warehouse;
 use milena_net::SystemNetwork;
@@ -221,12 +222,16 @@ async fn a_rollback_resumes_from_its_snapshot_unless_that_has_no_offsets() {
     assert_eq!(site.contents().await.0, [0, 1, 2]);
 }
 
-#[test]
-fn a_position_opens_with_or_without_its_latest_timestamp() {
-    for json in ["[5,1,[4,77]]", "[5,1,[4,77],1800000000000]"] {
-        let position: Position = serde_json::from_str(json).unwrap();
-        assert_eq!(serde_json::to_string(&position).unwrap(), "[5,1,[4,77]]");
-    }
+#[tokio::test(start_paused = true)]
+async fn a_window_is_found_across_the_slices_of_a_row_group() {
+    let site = Site::new(1);
+    let boundary = SLICE_ROWS as i64;
+    site.append(boundary + 10).await.unwrap();
+    let window = boundary - 2..boundary + 2;
+    let windows = BTreeMap::from([(0, window.clone())]);
+    let rows = site.table().await.rows_in(&windows).await.unwrap();
+    let offsets = Vec::from_iter(rows.iter().map(|row| row.place.1));
+    assert_eq!(offsets, Vec::from_iter(window));
 }
 
 #[tokio::test(start_paused = true)]

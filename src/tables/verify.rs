@@ -97,15 +97,15 @@ impl<T: Transport> Worker<T> {
             compare(&stored, &read, &is_removed, &mut verdict);
         }
         let mut total = 0;
-        let mut count = |row: &Row| {
+        let mut count = |place: (i64, i64)| {
             total += 1;
             if compared
-                .get(&row.place.0)
-                .is_none_or(|offsets| row.place.1 >= offsets.end.max(offsets.start))
+                .get(&place.0)
+                .is_none_or(|offsets| place.1 >= offsets.end.max(offsets.start))
             {
                 total -= 1;
                 verdict.differs(
-                    row.place,
+                    place,
                     "is in the table, but beyond the topic's end or the table's offsets",
                 );
             }

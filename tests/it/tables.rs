@@ -10,6 +10,11 @@ use crate::workspace::{Outcome, Workspace};
 
 const SYNC: &str = "tables sync t --warehouse lake --until-end";
 const VERIFY: &str = "tables verify t --warehouse lake";
+const COMPACTED: &[(&str, &str)] = &[
+    ("cleanup.policy", "compact"),
+    ("min.cleanable.dirty.ratio", "0"),
+    ("segment.ms", "1"),
+];
 
 struct Site {
     workspace: Workspace,
@@ -47,6 +52,16 @@ impl Site {
             Vec::from_iter(records.iter().map(line)).join("\n"),
         );
         self.run("produce t records --input json").expect(0, &[]);
+    }
+
+    /// Writes the key `replaced` until compaction has removed its record at this offset.
+    fn compact_offset(&self, offset: i64) {
+        let mut timestamps = (1..).map(|seconds| seconds * 1000);
+        wait_until("compaction", || {
+            self.produce_keys(&[("replaced", timestamps.next()?)]);
+            let records = self.run("consume t -e --output json").expect(0, &[]).stdout;
+            (!records.contains(&format!(r#""offset":{offset},"#))).then_some(())
+        });
     }
 
     fn recreate(&self, settings: &[(&str, &str)]) {
@@ -197,23 +212,14 @@ fn a_table_whose_last_record_was_compacted_reads_only_the_row_of_the_one_before(
         ("authorizer.class.name", authorizer),
         ("log.cleaner.backoff.ms", "20"),
     ]);
-    site.recreate(&[
-        ("cleanup.policy", "compact"),
-        ("min.cleanable.dirty.ratio", "0"),
-        ("segment.ms", "1"),
-    ]);
+    site.recreate(COMPACTED);
     site.produce_keys(&[("oldest", 8)]);
     site.run(SYNC).expect(0, &["committed 1 row"]);
     // A worker that read this file would fail.
     std::fs::remove_dir_all(site.workspace.path("lake/t/data")).unwrap();
     site.produce_keys(&[("kept", 9), ("replaced", 1)]);
     site.run(SYNC).expect(0, &["committed 2 rows"]);
-    let mut timestamps = (1..).map(|seconds| seconds * 1000);
-    wait_until("compaction", || {
-        site.produce_keys(&[("replaced", timestamps.next()?)]);
-        let records = site.run("consume t -e --output json").expect(0, &[]).stdout;
-        (!records.contains(r#""offset":2,"#)).then_some(())
-    });
+    site.compact_offset(2);
     let mut copy = site.workspace.command("cp", "-r lake lake-before");
     assert!(copy.status().unwrap().success());
     site.run(SYNC).expect(0, &["committed"]);
@@ -228,6 +234,50 @@ fn a_table_whose_last_record_was_compacted_reads_only_the_row_of_the_one_before(
     site.run("acls --add --allow-principal User:ANONYMOUS --operation Read --topic t")
         .expect(0, &[]);
     site.run(VERIFY).expect(3, &["needs DescribeConfigs"]);
+    site.run(SYNC).expect(0, &["committed"]);
+}
+
+#[test]
+fn an_unreadable_row_stops_a_compacted_table_which_then_continues_at_its_offsets() {
+    let site = Site::new(&[("log.cleaner.backoff.ms", "20")]);
+    site.recreate(COMPACTED);
+    site.produce_keys(&[("kept", 9), ("replaced", 1)]);
+    site.run(SYNC).expect(0, &["committed 2 rows"]);
+    site.compact_offset(1);
+    let mut damage = site
+        .workspace
+        .command("find", "lake/t/data -type f -exec truncate -s 4 {} +");
+    assert!(damage.status().unwrap().success());
+    let gap = "partition 0 cannot be compared with the table";
+    site.run(SYNC)
+        .expect(1, &[gap, ".parquet cannot be read", "--skip-gaps"]);
+    // Passing a truncation would need that file too.
+    site.run(&format!("{SYNC} --skip-gaps"))
+        .expect(0, &[gap, "committed"]);
+}
+
+#[test]
+fn a_compacted_table_continues_after_the_schema_of_its_rows_was_deleted() {
+    let site = Site::new(&[
+        ("log.cleaner.backoff.ms", "20"),
+        ("milena.registry.enable", "true"),
+        ("milena.registry.listener", "127.0.0.1:0"),
+    ]);
+    site.recreate(COMPACTED);
+    site.workspace.write("t-value.avsc", r#""long""#);
+    site.run("schemas register t-value.avsc").expect(0, &[]);
+    site.workspace
+        .write("record", r#"{"key": "kept", "value": 7, "timestamp": 9}"#);
+    site.run("produce t record --input json --value-schema")
+        .expect(0, &[]);
+    site.produce_keys(&[("replaced", 1)]);
+    site.run(SYNC)
+        .expect(0, &["committed 2 rows"])
+        .without("kafka_error");
+    site.compact_offset(1);
+    site.run("schemas delete t-value").expect(0, &[]);
+    site.run("schemas delete t-value --permanent")
+        .expect(0, &[]);
     site.run(SYNC).expect(0, &["committed"]);
 }
 

@@ -1,5 +1,6 @@
 //! Reads the columns of a Parquet file, or of one of its row groups, from memory.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -106,6 +107,16 @@ impl DataFileReader {
         leaf: &Leaf,
         visit: &mut dyn FnMut(Column) -> Result<()>,
     ) -> Result<()> {
+        self.read_rows(leaf, std::slice::from_ref(&(0..usize::MAX)), visit)
+    }
+
+    /// Like [`Self::read_column`], but for ascending ranges of the rows of each row group.
+    pub(crate) fn read_rows(
+        &self,
+        leaf: &Leaf,
+        rows: &[Range<usize>],
+        visit: &mut dyn FnMut(Column) -> Result<()>,
+    ) -> Result<()> {
         let columns = self.schema.columns();
         let Some(index) = column_index(&self.schema, leaf.id) else {
             return Ok(());
@@ -135,28 +146,41 @@ impl DataFileReader {
                 column.push_bytes(bytes)
             }
         };
+        // A string or a list can have megabytes.
+        let is_large = leaf.primitive.is_bytes() || leaf.is_repeated;
+        let rows = (rows, if is_large { 4 } else { CHUNK_LEVELS });
         for group in &self.groups {
             match self.column_reader(group, index)? {
-                ColumnReader::BoolColumnReader(typed) => read(typed, visit, |column, value| {
-                    integer(column, (*value).into())
-                }),
-                ColumnReader::Int32ColumnReader(typed) => read(typed, visit, |column, value| {
-                    integer(column, (*value).into())
-                }),
+                ColumnReader::BoolColumnReader(typed) => {
+                    read(typed, rows, visit, |column, value| {
+                        integer(column, (*value).into())
+                    })
+                }
+                ColumnReader::Int32ColumnReader(typed) => {
+                    read(typed, rows, visit, |column, value| {
+                        integer(column, (*value).into())
+                    })
+                }
                 ColumnReader::Int64ColumnReader(typed) => {
-                    read(typed, visit, |column, value| integer(column, *value))
+                    read(typed, rows, visit, |column, value| integer(column, *value))
                 }
                 ColumnReader::FloatColumnReader(typed) => {
-                    read(typed, visit, |column, value| float(column, (*value).into()))
+                    read(typed, rows, visit, |column, value| {
+                        float(column, (*value).into())
+                    })
                 }
                 ColumnReader::DoubleColumnReader(typed) => {
-                    read(typed, visit, |column, value| float(column, *value))
+                    read(typed, rows, visit, |column, value| float(column, *value))
                 }
                 ColumnReader::ByteArrayColumnReader(typed) => {
-                    read(typed, visit, |column, value| bytes(column, value.data()))
+                    read(typed, rows, visit, |column, value| {
+                        bytes(column, value.data())
+                    })
                 }
                 ColumnReader::FixedLenByteArrayColumnReader(typed) => {
-                    read(typed, visit, |column, value| bytes(column, value.data()))
+                    read(typed, rows, visit, |column, value| {
+                        bytes(column, value.data())
+                    })
                 }
                 ColumnReader::Int96ColumnReader(_) => {
                     Err(unreadable(columns[index].name(), "it has the type INT96"))
@@ -185,28 +209,34 @@ pub(super) fn column_index(schema: &SchemaDescriptor, id: i32) -> Option<usize> 
     })
 }
 
+/// Reads the ranges of rows, at most `step` rows at a time.
 fn read<T: DataType>(
     mut reader: ColumnReaderImpl<T>,
+    (rows, step): (&[Range<usize>], usize),
     visit: &mut dyn FnMut(Column) -> Result<()>,
     push: impl Fn(&mut Column, &T::T),
 ) -> Result<()> {
-    // A value can have megabytes.
-    const ROWS: usize = 4;
     let mut values = Vec::new();
     let mut chunk = Column::default();
-    loop {
-        let (rows, ..) = reader.read_records(
-            ROWS,
-            Some(&mut chunk.definitions),
-            Some(&mut chunk.repetitions),
-            &mut values,
-        )?;
-        values.drain(..).for_each(|value| push(&mut chunk, &value));
-        if rows == 0 {
-            return visit(chunk);
-        }
-        if chunk.bytes.len() >= CHUNK_BYTES || chunk.definitions.len() >= CHUNK_LEVELS {
-            visit(std::mem::take(&mut chunk))?;
+    let mut next = 0;
+    for range in rows {
+        next += reader.skip_records(range.start - next)?;
+        while range.contains(&next) {
+            let (count, ..) = reader.read_records(
+                step.min(range.end - next),
+                Some(&mut chunk.definitions),
+                Some(&mut chunk.repetitions),
+                &mut values,
+            )?;
+            values.drain(..).for_each(|value| push(&mut chunk, &value));
+            if count == 0 {
+                return visit(chunk);
+            }
+            next += count;
+            if chunk.bytes.len() >= CHUNK_BYTES || chunk.definitions.len() >= CHUNK_LEVELS {
+                visit(std::mem::take(&mut chunk))?;
+            }
         }
     }
+    visit(chunk)
 }

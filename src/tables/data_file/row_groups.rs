@@ -8,7 +8,7 @@ use parquet::file::metadata::{ColumnChunkMetaData, ParquetMetaDataReader, RowGro
 use parquet::file::statistics::Statistics;
 
 use super::reader::{DataFileReader, Part, column_index};
-use crate::error::{Result, unreadable};
+use crate::error::{Result, TableError};
 use crate::warehouse::Warehouse;
 
 /// The bytes at the end of a file that are loaded first. A smaller file needs only this request.
@@ -35,7 +35,7 @@ impl<'a> RowGroups<'a> {
                 Err(ParquetError::NeedMoreData(needed)) if needed as u64 > length => {
                     length = needed as u64;
                 }
-                Err(error) => return Err(unreadable(url, error)),
+                Err(error) => return Err(error.into()),
             }
         };
         Ok(RowGroups {
@@ -59,7 +59,7 @@ impl<'a> RowGroups<'a> {
             return Ok(None);
         };
         let positions = positions(&group)
-            .ok_or_else(|| unreadable(self.url, "a row group has invalid positions"))?;
+            .ok_or_else(|| TableError::Invalid("a row group has invalid positions".to_owned()))?;
         let part = if positions.start >= self.tail.start {
             self.tail.clone()
         } else {

@@ -1,5 +1,6 @@
 """A table from Apache Kafka continues in a promoted mirror, stops at a truncation, and can be in Google's and Azure's stores."""
 
+import functools
 import itertools
 import json
 import pathlib
@@ -67,35 +68,65 @@ def returning_source(node: harness.Milena) -> None:
         worker.kill()
 
 
+def write_key(node: harness.Milena, topic: str, key: str, number: int, timestamp: int = 1) -> None:
+    milena(node, "produce", topic, "--input", "json", stdin=json.dumps({"key": key, "value": number, "timestamp": timestamp}))
+
+
+def create_compacted(node: harness.Milena, topic: str) -> None:
+    settings = ["cleanup.policy=compact", "min.cleanable.dirty.ratio=0", "segment.ms=1"]
+    milena(node, "topics", "create", topic, "-p", "1", *(f"--config={setting}" for setting in settings))
+
+
+def compact_offset(node: harness.Milena, topic: str, offset: int) -> None:
+    """Write 102 with the key `last`, until compaction has removed that key's record at the offset."""
+    timestamps = itertools.count(1000, 1000)
+
+    def is_removed() -> bool:
+        write_key(node, topic, "last", 102, next(timestamps))
+        return f'"offset":{offset},' not in milena(node, "consume", topic, "-e", "--output", "json")
+
+    wait_until("compaction", is_removed)
+
+
+def compacted_buffer(node: harness.Milena) -> None:
+    topic = "superseded"
+    create_compacted(node, topic)
+    write_key(node, topic, "first", 0)
+    worker = harness.Process("the worker", pathlib.Path(f"{topic}.log"))
+    worker.launch([harness.milena_binary(), "tables", "sync", topic, *LAKE, "--commit-interval", "1h", "-b", node.bootstrap])
+    wait_until("the worker commits", lambda: "committed 1 row" in worker.output())
+    for number, key in enumerate(["last", "second", "last"], 1):
+        write_key(node, topic, key, number)
+    # Nothing shows that the worker has buffered them.
+    time.sleep(2)
+    worker.pause()
+    node.stop()
+    node.start()
+    compact_offset(node, topic, 3)
+    worker.resume()
+    wait_until("the worker continues", lambda: 102 in values(topic))
+    worker.stop()
+    equal(values(topic)[:5], [0, 1, 2, 3, 102])
+
+
 def compacted_source(node: harness.Milena) -> None:
     """Neither the leader epoch nor a timestamp shows this truncation, and compaction has removed the last row's record."""
     topic = "compacted"
     sync = ["tables", "sync", topic, *LAKE, "--until-end"]
-    timestamps = itertools.count(1000, 1000)
-
-    def write(key: str, number: int, timestamp: int = 1) -> None:
-        milena(node, "produce", topic, "--input", "json", stdin=json.dumps({"key": key, "value": number, "timestamp": timestamp}))
-
-    def has_lost_third_record() -> bool:
-        write("last", 102, next(timestamps))
-        return '"offset":2,' not in milena(node, "consume", topic, "-e", "--output", "json")
-
-    settings = ["cleanup.policy=compact", "min.cleanable.dirty.ratio=0", "segment.ms=1"]
-    milena(node, "topics", "create", topic, "-p", "1", *(f"--config={setting}" for setting in settings))
+    write = functools.partial(write_key, node, topic)
+    create_compacted(node, topic)
     write("first", 0)
     node.stop()
     shutil.copytree(node.data_dir, "backup")
-    node.overrides.append("log.cleaner.backoff.ms=100")
     node.start()
     write("second", 1)
     write("last", 2)
     has(milena(node, *sync), "committed 3 rows")
     restore(node)
-    node.overrides.pop()
     write("second", 101)
     write("last", 102)
-    wait_until("compaction", has_lost_third_record)
-    has(milena(node, *sync, status=1), "no row equals its last record before offset 3", "--skip-gaps")
+    compact_offset(node, topic, 2)
+    has(milena(node, *sync, status=1), "it has other records before offset 3", "--skip-gaps")
     milena(node, *sync, "--skip-gaps")
     equal(values(topic)[:5], [0, 1, 2, 101, 102])
 
@@ -186,6 +217,7 @@ def replayed_source(node: harness.Milena) -> None:
 def run() -> None:
     kafka = harness.Kafka(pathlib.Path("kafka").absolute())
     node = harness.Milena(pathlib.Path("successor").absolute())
+    node.overrides.append("log.cleaner.backoff.ms=100")
     harness.start(kafka, node)
     with check("Apache Kafka is a source"):
         milena(kafka, "topics", "create", "moving", "-p", "1")
@@ -257,6 +289,9 @@ def run() -> None:
 
     with check("a table gets the records that were replayed into a compacted topic after a restore without the hold"):
         compacted_source(node)
+
+    with check("a running worker keeps its buffered rows if their records are compacted while it is disconnected"):
+        compacted_buffer(node)
 
     with check("a running worker notices that a restored registry has reused a schema id"):
         reused_schema_id(node)
