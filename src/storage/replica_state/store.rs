@@ -130,10 +130,17 @@ impl ReplicaStore {
             outdated.extend(Checkpoint::ALL.map(File::Checkpoint));
             outdated.insert(File::RisenStarts);
         }
-        // The interrupted removal of an entry leaves its topic id.
-        let count = replicas.0.len();
-        (replicas.0).retain(|_, entry| entry.was_used || entry.offsets != ReplicaOffsets::ZERO);
-        if replicas.0.len() < count {
+        // The interrupted removal of an entry leaves its topic id. It must be gone before that topic's
+        // log returns, whose offsets would otherwise be read as zero.
+        let is_leftover = |_: &TopicPartition, entry: &mut Entry| {
+            !entry.was_used && entry.offsets == ReplicaOffsets::ZERO
+        };
+        let leftovers = replicas.0.extract_if(.., is_leftover);
+        let changed_ids: BTreeMap<_, _> = leftovers
+            .map(|(name, entry)| (name, entry.topic_id))
+            .filter(|(_, id)| id.is_some())
+            .collect_tree();
+        if !changed_ids.is_empty() {
             outdated.insert(File::TopicIds);
         }
         ReplicaStore {
@@ -142,7 +149,7 @@ impl ReplicaStore {
             replicas,
             outdated,
             risen: BTreeSet::new(),
-            changed_ids: BTreeMap::new(),
+            changed_ids,
         }
     }
 

@@ -121,6 +121,28 @@ fn a_log_of_the_same_topic_waits_until_its_earlier_offsets_are_gone() {
 }
 
 #[test]
+fn a_log_that_returns_after_an_interrupted_removal_has_no_entry() {
+    let name = name();
+    for fault in 0..FAULTS {
+        let disk = new_disk(fault);
+        let mut store = open(&disk);
+        store.update([state(&name, 1, 10)]);
+        store.flush().unwrap();
+        store.remove(&name);
+        let _ = with_fault(&disk, fault, || store.flush());
+        let mut store = open(&disk);
+        if store.remove(&name) {
+            store.flush_before_creating(&name, id(1)).unwrap();
+        }
+        assert_eq!(
+            read(&disk).find(&name, id(1)),
+            Stored::Nothing,
+            "fault {fault}"
+        );
+    }
+}
+
+#[test]
 fn a_start_offset_that_was_flushed_survives_any_interrupted_write() {
     let name = name();
     for (first, second) in (0..FAULTS).flat_map(|a| (0..FAULTS).map(move |b| (a, b))) {
