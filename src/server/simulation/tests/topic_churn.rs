@@ -19,9 +19,11 @@ use milena_wire::protocol::messages::create_topics_request::{
     CreatableTopic, CreatableTopicConfig,
 };
 use milena_wire::protocol::messages::delete_topics_request::DeleteTopicState;
+use milena_wire::protocol::messages::elect_leaders_request::TopicPartitions;
 use milena_wire::protocol::messages::metadata_request::MetadataRequestTopic;
 use milena_wire::protocol::messages::{
-    CreateTopicsRequest, DeleteTopicsRequest, MetadataRequest, model_uuid, wire_uuid,
+    CreateTopicsRequest, DeleteTopicsRequest, ElectLeadersRequest, MetadataRequest, model_uuid,
+    wire_uuid,
 };
 
 /// How long a fetch waits for records before the consumer assumes that it has reached the end.
@@ -32,6 +34,8 @@ const HELD_MS_MAX: i64 = 10 * 60_000;
 const OFFSET_MAX: i64 = 1_000;
 /// How long a restored topic may be unreadable before it is given up, where faults can cause that.
 const OFFLINE_TIME: Duration = Duration::from_secs(20);
+/// How long an operator waits for the first leader of a restored partition without records.
+const ELECTION_DELAY: Duration = Duration::from_secs(5);
 /// How long a follower may take to learn the high watermark, across a round of faults.
 const FOLLOWER_LAG_MAX: Duration = Duration::from_secs(120);
 
@@ -196,11 +200,11 @@ impl Churn<'_> {
         let is_restored = self.undelete(life).await;
         let mut has_worked = is_restored;
         if has_worked && (life.has_stray_request || trial.plan.may_lose_copies()) {
-            has_worked = tokio::time::timeout(OFFLINE_TIME, self.verify(life))
+            has_worked = tokio::time::timeout(OFFLINE_TIME, self.verify_restored(life))
                 .await
                 .is_ok();
         } else if has_worked {
-            self.verify(life).await;
+            self.verify_restored(life).await;
         }
         if has_worked {
             self.write(life).await;
@@ -243,6 +247,40 @@ impl Churn<'_> {
                 },
             }
             self.trial.sleep_random(2000).await;
+        }
+    }
+
+    async fn verify_restored(&self, life: &Life) {
+        tokio::select! {
+            biased;
+            () = self.verify(life) => {}
+            () = self.elect_unwritten(life) => {}
+        }
+    }
+
+    /// Holds unclean elections for the partitions that were never written, while the cluster should
+    /// converge. Such a log has no directory, so a broker that has missed the deletion has no copy.
+    async fn elect_unwritten(&self, life: &Life) {
+        let unwritten = (0..)
+            .zip(&life.partitions)
+            .filter(|(_, contents)| contents.tried.is_empty());
+        let partitions = Vec::from_iter(unwritten.map(|(index, _)| index));
+        let is_converging = &self.trial.cluster.is_converging;
+        loop {
+            let was_converging = is_converging.get();
+            tokio::time::sleep(ELECTION_DELAY).await;
+            if was_converging && is_converging.get() && !partitions.is_empty() {
+                let topic = message!(TopicPartitions {
+                    topic: life.topic.name.into(),
+                    partitions: partitions.clone(),
+                });
+                let request = message!(ElectLeadersRequest {
+                    election_type: 1i8,
+                    topic_partitions: Some(vec![topic]),
+                    timeout_ms: 10_000,
+                });
+                let _ = self.client.send(request).await;
+            }
         }
     }
 

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use super::admin_workloads::elect_unclean_in;
 use super::client::{Client, Topic, read};
 use super::delete_records::delete_before;
 use super::scenario::{BROKERS, Scenario, VOTERS, host, node_config};
@@ -132,6 +133,28 @@ fn the_only_replica_returns_although_its_broker_has_missed_every_step() {
             assert_eq!(directories(scenario.node(3), "-stray"), [] as [PathBuf; 0]);
         });
     }
+}
+
+#[test]
+fn an_unwritten_partition_needs_an_election_only_if_its_broker_has_missed_the_deletion() {
+    Simulation::run(1, async |simulation| {
+        let (mut scenario, client, topic) = cluster(&simulation, &[&[1], &[2], &[3]]).await;
+        scenario.node(3).kill().await;
+        scenario.pass_seconds(3).await;
+        scenario.broker(1).delete_topic("letters").await.unwrap();
+        scenario.restart(3, config(3)).await;
+        client.undelete(topic).await.unwrap();
+        scenario.pass_seconds(30).await;
+        let leaders = |image: &Image| {
+            let partitions = image.topic("letters").unwrap().partitions.iter();
+            Vec::from_iter(partitions.map(|partition| partition.leader.0))
+        };
+        assert_eq!(leaders(&scenario.broker(1).image()), [1, 2, -1]);
+        elect_unclean_in(&client, None).await;
+        scenario.pass_seconds(3).await;
+        assert_eq!(leaders(&scenario.broker(1).image()), [1, 2, 3]);
+        assert_filled(&client, topic).await;
+    });
 }
 
 #[test]
