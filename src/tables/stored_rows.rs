@@ -211,6 +211,14 @@ impl Table<'_> {
         let mut groups =
             RowGroups::open(&self.lake.warehouse, url, file.file_size_in_bytes).await?;
         while let Some(group) = groups.next(&may_have).await? {
+            // The search takes time for each row that the footer claims.
+            if group.rows() > file.record_count {
+                return Err(TableError::Invalid(format!(
+                    "its footer has {} rows in one row group, but its manifest has {} in all",
+                    group.rows(),
+                    file.record_count
+                )));
+            }
             let mut selection = Selection {
                 is_own: self.written_at(url).is_some(),
                 digester: &digester,

@@ -12,6 +12,7 @@ use crate::columns::Batch;
 use crate::data_file::{DataFileReader, encode};
 use crate::error::{Result, TableError};
 use crate::lake::{Lake, Outside};
+use crate::manifest::Entry;
 use crate::metadata::{MAIN, Reference, Update};
 use crate::progress::{self, Position, Progress};
 use crate::rows::own_columns;
@@ -232,6 +233,28 @@ async fn a_window_is_found_across_the_slices_of_a_row_group() {
     let rows = site.table().await.rows_in(&windows).await.unwrap();
     let offsets = Vec::from_iter(rows.iter().map(|row| row.place.1));
     assert_eq!(offsets, Vec::from_iter(window));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_file_with_more_rows_than_its_manifest_is_unreadable() {
+    let site = Site::new(1);
+    site.append(3).await.unwrap();
+    let mut table = site.table().await;
+    let mut draft = table.draft().await.unwrap();
+    let mut files = Vec::new();
+    let keep = |entry: Entry| files.push(entry.data_file);
+    let manifest = draft.manifests.remove(0);
+    table.read_manifest(&manifest, keep).await.unwrap();
+    files[0].record_count = 2;
+    let entries = files.into_iter().map(added).collect();
+    table.add_manifest(&mut draft, entries).await.unwrap();
+    let progress = Progress::default();
+    table
+        .commit_draft(draft, "append", &progress)
+        .await
+        .unwrap();
+    let error = table.visit_places(&mut drop).await.unwrap_err().to_string();
+    assert!(error.contains("its footer has 3 rows"), "{error}");
 }
 
 #[tokio::test(start_paused = true)]
