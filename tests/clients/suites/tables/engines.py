@@ -14,7 +14,9 @@ import duckdb
 import duckdb_extensions
 import pyarrow
 import pyarrow.parquet
-from pyiceberg.table import StaticTable
+from pyiceberg.catalog.noop import NoopCatalog
+from pyiceberg.table import CommitTableResponse, StaticTable, Table
+from pyiceberg.table.update import update_table_metadata
 from records import ERROR, Row
 
 from checks import equal
@@ -62,6 +64,23 @@ def same_rows(found: pyarrow.Table, expected: list[Row], what: str) -> None:
 def pyiceberg(location: str, condition: str = "true", s3: str | None = None) -> pyarrow.Table:
     properties = {**s3_properties(s3), "s3.region": "us-east-1"} if s3 else {}
     return StaticTable.from_metadata(location, properties).scan(condition).to_arrow()
+
+
+class DirectoryCatalog(NoopCatalog):
+    """Lets PyIceberg change a table in a local warehouse."""
+
+    def open(self, location: pathlib.Path) -> Table:
+        table = StaticTable.from_metadata(str(location.absolute()))
+        return Table((location.name,), table.metadata, table.metadata_location, table.io, self)
+
+    def commit_table(self, table: Table, requirements: Any, updates: Any) -> CommitTableResponse:
+        metadata = update_table_metadata(table.metadata, updates)
+        hint = pathlib.Path(table.metadata_location).with_name("version-hint.text")
+        version = int(hint.read_text()) + 1
+        path = hint.with_name(f"v{version}.metadata.json")
+        path.write_text(metadata.model_dump_json())
+        hint.write_text(str(version))
+        return CommitTableResponse(metadata=metadata, metadata_location=str(path))
 
 
 def duck(s3: str | None = None) -> duckdb.DuckDBPyConnection:

@@ -7,7 +7,7 @@ import pathlib
 import shutil
 import time
 
-from engines import pyiceberg
+from engines import DirectoryCatalog, pyiceberg
 
 import harness
 from checks import check, equal, has
@@ -129,6 +129,28 @@ def compacted_source(node: harness.Milena) -> None:
     has(milena(node, *sync, status=1), "it has other records before offset 3", "--skip-gaps")
     milena(node, *sync, "--skip-gaps")
     equal(values(topic)[:5], [0, 1, 2, 101, 102])
+
+
+def edited_rows(node: harness.Milena) -> None:
+    """Compaction removes the last row's record, so the worker compares the row at offset 1, which an engine has edited."""
+    for topic in ("narrowed", "erased"):
+        sync = ["tables", "sync", topic, *LAKE, "--until-end"]
+        create_compacted(node, topic)
+        # Each row gets a file, which PyIceberg can drop without writing another.
+        for number, key in enumerate(["first", "second", "last"]):
+            write_key(node, topic, key, number)
+            has(milena(node, *sync), "committed 1 row")
+        compact_offset(node, topic, 2)
+        table = DirectoryCatalog("engine").open(pathlib.Path("moving-lake", topic))
+        if topic == "narrowed":
+            table.update_schema().delete_column("kafka_key").commit()
+            milena(node, *sync)
+            equal(values(topic)[:4], [0, 1, 2, 102])
+        else:
+            table.delete("kafka_offset = 1")
+            has(milena(node, *sync, status=1), "no row equals its record at offset 1", "--skip-gaps")
+            milena(node, *sync, "--skip-gaps")
+            equal(values(topic)[:3], [0, 2, 102])
 
 
 def reused_schema_id(node: harness.Milena) -> None:
@@ -292,6 +314,9 @@ def run() -> None:
 
     with check("a running worker keeps its buffered rows if their records are compacted while it is disconnected"):
         compacted_buffer(node)
+
+    with check("a table of a compacted topic continues after a dropped column, and with --skip-gaps after an erased row"):
+        edited_rows(node)
 
     with check("a running worker notices that a restored registry has reused a schema id"):
         reused_schema_id(node)
