@@ -92,6 +92,24 @@ def test_a_lost_acknowledgement_duplicates_a_record_without_idempotence(
     assert stored(kafka) == [b"once"] * copies
 
 
+@pytest.mark.parametrize("is_first_write", [True, False])
+def test_batches_in_flight_behind_a_failed_one_are_stored_once_and_in_order(kafka: milena.Cluster, is_first_write: bool) -> None:
+    producer = producer_of(kafka, {"enable.idempotence": True, "batch.num.messages": 1, "linger.ms": 0})
+    values = [b"%d" % number for number in range(5)]
+    if not is_first_write:
+        assert send(producer, values[0]) is None
+        kafka.fail_next("Produce", "REQUEST_TIMED_OUT", applied=True)
+    kafka.fail_next("Produce", "KAFKA_STORAGE_ERROR")
+    kafka.delay_responses(0.1)
+    errors: list[KafkaError | None] = []
+    for value in values[0 if is_first_write else 1 :]:
+        producer.produce("letters", value, on_delivery=lambda error, _: errors.append(error))
+    assert producer.flush(SECONDS_MAX) == 0
+    assert not any(errors)
+    kafka.reset()
+    assert stored(kafka) == values
+
+
 def test_a_consumer_sees_failed_fetches_and_commits(kafka: milena.Cluster) -> None:
     assert send(producer_of(kafka), b"first") is None
     consumer = consumer_of(kafka)

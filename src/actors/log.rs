@@ -387,7 +387,7 @@ impl LogActor {
             let topic = self.gauges.topic();
             topic.add(TopicCount::FailedProduceRequests, 1);
         }
-        append.slot.reply(Err(WriteError::Log(error)));
+        append.reject(error);
     }
 
     fn handle_append_error(&mut self, error: &AppendError) {

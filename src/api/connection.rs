@@ -9,7 +9,7 @@ use std::sync::Arc;
 use tokio::sync::Notify;
 
 use crate::affinity::Affinity;
-use crate::data::produce::producer_admission::ProducerAdmission;
+use crate::data::produce::pipeline::Pipeline;
 use crate::data::share::sessions::SessionOwner;
 use crate::quotas::Throttle;
 use crate::renamed_topics::VersionOffer;
@@ -66,8 +66,7 @@ pub struct Connection {
     is_node: Cell<bool>,
     /// Whether the request in flight may wait for long.
     pub(super) is_waiting: Cell<bool>,
-    /// The topics in which a batch may have been deferred, which later ones must not overtake.
-    pub(super) producer_admission: RefCell<ProducerAdmission>,
+    pub(super) pipeline: RefCell<Pipeline>,
     pub(super) version_offer: VersionOffer,
     /// Whether a compute thread has the batches of a Produce request, which no other may overtake.
     pub(super) is_validating: Cell<bool>,
@@ -102,7 +101,7 @@ impl Connection {
             catch_up_skipped_since: Cell::default(),
             is_node: Cell::new(false),
             is_waiting: Cell::new(false),
-            producer_admission: RefCell::default(),
+            pipeline: RefCell::default(),
             version_offer: VersionOffer::default(),
             is_validating: Cell::new(false),
             affinity: RefCell::default(),

@@ -320,9 +320,12 @@ impl Service for Dispatcher {
         let gateway = Rc::clone(&self.gateway);
         let connection = Rc::clone(self.current());
         match &self.faults {
-            Some(faults) => faults.serve(frame, self.gateway.image.load_full(), |frame| {
-                dispatch(gateway, connection, frame)
-            }),
+            Some(faults) => {
+                let image = self.gateway.image.load_full();
+                faults.serve(frame, image, Rc::clone(&connection), |frame| {
+                    dispatch(gateway, connection, frame)
+                })
+            }
             None => dispatch(gateway, connection, frame),
         }
     }

@@ -349,7 +349,9 @@ pub fn write_code(error: &WriteError) -> ErrorCode {
         WriteError::Log(error) => append_code(error),
         WriteError::NotInTransaction(error) => transaction_code(*error),
         // A retriable code that tells the client that nothing was written.
-        WriteError::ProducerStateFull | WriteError::BeingPromoted => ErrorCode::NotEnoughReplicas,
+        WriteError::ProducerStateFull
+        | WriteError::EarlierBatchMissing
+        | WriteError::BeingPromoted => ErrorCode::NotEnoughReplicas,
         WriteError::ReadOnlyMirror => ErrorCode::PolicyViolation,
         WriteError::Ended(outcome) => write_outcome_code(*outcome),
     }

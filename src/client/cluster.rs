@@ -418,7 +418,7 @@ impl Cluster {
             self.update_metadata(topics, deadline).await?;
             if self.view().leader(topic, partition).is_none() {
                 let error = self.no_leader_error(topic, partition);
-                if !super::error::is_retriable(error) || !retry.wait().await {
+                if !error.is_retriable() || !retry.wait().await {
                     let message = Some(format!("{topic}-{partition}: {}", error.message()));
                     return Err(ClientError::Refused {
                         code: error,

@@ -82,7 +82,7 @@ impl ClientError {
     /// `RetriableException`).
     pub fn is_retriable(&self) -> bool {
         match self {
-            ClientError::Refused { code, .. } => is_retriable(*code),
+            ClientError::Refused { code, .. } => code.is_retriable(),
             ClientError::Unreachable(_) => true,
             ClientError::Undecided(_)
             | ClientError::MustAbort(_)
@@ -127,43 +127,6 @@ pub(crate) fn corrupt_records(
         code: ErrorCode::CorruptMessage,
         message: Some(message),
     }
-}
-
-/// Returns whether a Kafka error code is transient.
-pub(crate) fn is_retriable(code: ErrorCode) -> bool {
-    use ErrorCode::*;
-    matches!(
-        code,
-        CorruptMessage
-            | UnknownTopicOrPartition
-            | LeaderNotAvailable
-            | NotLeaderOrFollower
-            | RequestTimedOut
-            | BrokerNotAvailable
-            | ReplicaNotAvailable
-            | NetworkException
-            | CoordinatorLoadInProgress
-            | CoordinatorNotAvailable
-            | NotCoordinator
-            | NotEnoughReplicas
-            | NotEnoughReplicasAfterAppend
-            | NotController
-            | ConcurrentTransactions
-            | KafkaStorageError
-            | FetchSessionIdNotFound
-            | InvalidFetchSessionEpoch
-            | ListenerNotFound
-            | FencedLeaderEpoch
-            | UnknownLeaderEpoch
-            | OffsetNotAvailable
-            | PreferredLeaderNotAvailable
-            | EligibleLeadersNotAvailable
-            | UnstableOffsetCommit
-            | ThrottlingQuotaExceeded
-            | UnknownTopicId
-            | InconsistentTopicId
-            | FetchSessionTopicIdError
-    )
 }
 
 #[cfg(test)]

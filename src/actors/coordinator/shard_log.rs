@@ -316,6 +316,7 @@ impl ShardLog {
                 acks: Acks::Appended,
                 current_epoch: Some(self.leadership.epoch),
                 may_add_producer: true,
+                follows_unconfirmed: false,
                 deadline,
                 slot,
             };
@@ -347,6 +348,7 @@ impl ShardLog {
                 }
                 Some(Err(
                     WriteError::ProducerStateFull
+                    | WriteError::EarlierBatchMissing
                     | WriteError::ReadOnlyMirror
                     | WriteError::BeingPromoted,
                 ))

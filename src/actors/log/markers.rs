@@ -110,6 +110,7 @@ fn aborts(
             acks: Acks::Appended,
             current_epoch: Some(epoch),
             may_add_producer: true,
+            follows_unconfirmed: false,
             deadline: now + ABORT_CHECK_DELAY,
             slot: Slot::calling(drop),
         };

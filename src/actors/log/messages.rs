@@ -45,7 +45,10 @@ impl AppendToLog {
     pub(super) fn check_first_sequence(&self, log: &Log) -> Result<(), SequenceError> {
         let header = &self.append.batch.header;
         let is_unknown = || log.producers().get(header.producer_id).is_none();
-        match self.first_sequence_max {
+        let previous = || header.base_sequence.saturating_sub(1);
+        let sequence_max =
+            (self.append.follows_unconfirmed.then(previous)).or(self.first_sequence_max);
+        match sequence_max {
             Some(max) if header.base_sequence > max && is_unknown() => {
                 Err(SequenceError::OutOfOrder {
                     producer_id: header.producer_id,

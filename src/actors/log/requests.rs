@@ -9,6 +9,7 @@ use actix::Message;
 use crate::runtime::gather::Slot;
 use milena_coordination::transaction::messages::TransactionError;
 use milena_replication::{Acks, AppendRefusal, FetchRefusal, WriteOutcome};
+use milena_storage::producer_state::SequenceError;
 use milena_storage::{AppendError, StorageError};
 use milena_wire::model::{LeaderEpoch, Moment, Offset, ProducerEpoch, ProducerId, Timestamp};
 use milena_wire::record::ValidBatch;
@@ -37,9 +38,25 @@ pub struct Append {
     pub current_epoch: Option<LeaderEpoch>,
     /// Whether the batch may come from a producer that the partition does not know yet.
     pub may_add_producer: bool,
+    /// Whether the producer has sent an earlier batch that the log may lack, and that it would then
+    /// send again.
+    pub follows_unconfirmed: bool,
     /// When the write times out.
     pub deadline: Moment,
     pub slot: Slot<AppendReply>,
+}
+
+impl Append {
+    /// Replies with the log's error. A gap in the sequence is not final if a retry may fill it.
+    pub(super) fn reject(self, error: AppendError) {
+        let error = match error {
+            AppendError::Sequence(SequenceError::OutOfOrder { .. }) if self.follows_unconfirmed => {
+                WriteError::EarlierBatchMissing
+            }
+            error => WriteError::Log(error),
+        };
+        self.slot.reply(Err(error));
+    }
 }
 
 /// The result of an append.
@@ -72,6 +89,9 @@ pub enum WriteError {
         "the topic's idempotent producers have used up their share of milena.producer.state.bytes.max; raise it, or wait until idle producers expire"
     )]
     ProducerStateFull,
+    /// The log lacks an earlier batch, which the producer will send again. Nothing was stored.
+    #[error("an earlier batch of the producer was not stored, and must be sent again first")]
+    EarlierBatchMissing,
     /// The partition copies the records of another cluster. Nothing was stored.
     #[error("the topic is a read-only mirror; write to its source, or promote it")]
     ReadOnlyMirror,

@@ -59,6 +59,7 @@ impl Handler<WriteMarker> for PartitionActor {
                 acks: Acks::All,
                 current_epoch: None,
                 may_add_producer: true,
+                follows_unconfirmed: false,
                 deadline,
                 slot,
             });
@@ -81,6 +82,7 @@ impl Handler<WriteForwardedMarker> for PartitionActor {
             acks: Acks::Appended,
             current_epoch: Some(write.current_epoch),
             may_add_producer: true,
+            follows_unconfirmed: false,
             deadline: write.deadline,
             slot: write.slot,
         });

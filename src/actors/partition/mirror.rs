@@ -113,6 +113,7 @@ impl Handler<AppendSeal> for PartitionActor {
             acks: Acks::All,
             current_epoch: Some(epoch),
             may_add_producer: true,
+            follows_unconfirmed: false,
             deadline: seal.deadline,
             slot: seal.slot,
         };

@@ -358,6 +358,7 @@ async fn produce_locally(
         acks: Acks::All,
         current_epoch: None,
         may_add_producer: true,
+        follows_unconfirmed: false,
         deadline: context.parts.clock.now() + TIMEOUT,
         slot,
     });

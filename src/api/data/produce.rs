@@ -6,7 +6,7 @@
 //! the batches are sent, so requests take effect in order. While the handler waits for the replicas, it
 //! keeps no part of the frame, whose memory other requests need.
 
-pub(crate) mod producer_admission;
+pub(crate) mod pipeline;
 mod rejections;
 pub mod schema_ids;
 mod validation;
@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use self::rejections::{confirm_rejections, rejects_producer};
-use self::validation::{Admission, Batches, SliceError};
+use self::validation::{Accepted, Admission, Batches, SliceError};
 use super::leader_hints::{endpoints, new_leader};
 use super::partition_queries::{count_traffic, send};
 use crate::data_path::DataPath;
@@ -34,7 +34,6 @@ use milena_replication::Acks;
 use milena_wire::model::{ErrorCode, Moment, TopicId, shown};
 use milena_wire::protocol::produce::{PartitionResult, ProduceEncoder, ProduceRequest};
 use milena_wire::protocol::{NodeEndpoint, ProtocolError, RequestHead, TopicKey};
-use milena_wire::record::ValidBatch;
 
 /// The first version that adds partitions to the transaction implicitly, and the first with
 /// TRANSACTION_ABORTABLE.
@@ -85,6 +84,7 @@ pub(crate) fn handle(
         gateway: &gateway,
         context: &context,
         has_valid_acks: acks(request.acks).is_some(),
+        correlation_id,
         api_version,
         in_transaction: transaction
             .as_ref()
@@ -134,12 +134,8 @@ async fn append_in_slices(
     let mut earlier_slices = Vec::new();
     loop {
         let (slice, rest) = batches.validate_slice(gateway, context).await?;
-        let defers_batch = slice.defers_batch();
         rejections.extend(slice.rejections);
         let gathered = append(gateway, context, &request, transaction, slice.valid);
-        if defers_batch {
-            context.connection.producer_admission.borrow_mut().bar_all();
-        }
         let Some(rest) = rest else {
             return Ok(PendingProduce {
                 request,
@@ -167,13 +163,17 @@ async fn respond(
         replies.splice(..0, slice.all().await);
     }
     let is_full = |reply: &_| matches!(reply, Some(Err(WriteError::ProducerStateFull)));
-    let is_refused = replies.iter().any(is_full);
+    if replies.iter().any(is_full) {
+        report_refused_producer(&gateway, &context);
+    }
     let mut results = merge_results(&gateway, &request, api_version, begun.rejections, replies);
     if acks != 0 && results.iter().any(rejects_producer) {
         Box::pin(confirm_rejections(&gateway, &request, &mut results)).await;
     }
     let codes = results.iter().map(|result| result.error_code);
-    gateway.outcomes.count_errors("Produce", codes);
+    gateway.outcomes.count_errors("Produce", codes.clone());
+    let pipeline = &context.connection.pipeline;
+    (pipeline.borrow_mut()).complete(correlation_id, &request, codes);
     if acks == 0 {
         return complete_without_response(&results);
     }
@@ -189,34 +189,20 @@ async fn respond(
         context.throttle_time_ms(gateway.data.clock),
     )
     .unwrap_or_else(|error| Reply::Close(format!("cannot encode the Produce response: {error}")));
-    if is_refused {
-        return after_refused_producer(&gateway, &context, reply);
+    match (reply, pipeline.borrow().excess()) {
+        (Reply::Respond(response), Some(reason)) => Reply::RespondAndClose(response, reason),
+        (reply, _) => reply,
     }
-    reply
 }
 
-/// Logs the refusal of a producer. If there is room for it by now, closes the connection, so that
-/// the client sends all unacknowledged batches again, in order.
-fn after_refused_producer(gateway: &Gateway, context: &RequestContext, reply: Reply) -> Reply {
-    let memory = &gateway.data.producers;
-    let admission = context.connection.producer_admission.borrow();
-    if admission.is_limited(memory) {
-        memory.ledger().count_refusal();
-    }
-    match reply {
-        Reply::Respond(response) if admission.is_outdated(memory) => {
-            let reason = "its write was rejected while milena.producer.state.bytes.max was reached or the schema registry was unavailable; it can reconnect and retry now";
-            Reply::RespondAndClose(response, reason.to_owned())
-        }
-        reply => {
-            gateway.warnings.warn(format_args!(
-                "client {} must retry a write: {}",
-                shown(&context.connection.client_id()),
-                WriteError::ProducerStateFull
-            ));
-            reply
-        }
-    }
+/// Counts and logs a write for whose producer there was no memory.
+fn report_refused_producer(gateway: &Gateway, context: &RequestContext) {
+    gateway.data.producers.ledger().count_refusal();
+    gateway.warnings.warn(format_args!(
+        "client {} must retry a write: {}",
+        shown(&context.connection.client_id()),
+        WriteError::ProducerStateFull
+    ));
 }
 
 /// Sends the valid batches to their partitions.
@@ -225,19 +211,17 @@ fn append(
     context: &RequestContext,
     request: &ProduceRequest,
     transaction: Option<&Arc<Transaction>>,
-    valid: Vec<(PartitionKey, ValidBatch)>,
+    valid: Vec<(PartitionKey, Accepted)>,
 ) -> Gathered<AppendReply> {
     let acks = acks(request.acks).unwrap_or(Acks::Leader);
     let deadline = deadline(&gateway.data, request.timeout_ms);
-    let admission = &context.connection.producer_admission;
-    let append = |(topic, batch): (TopicId, ValidBatch), slot| Append {
-        may_add_producer: admission
-            .borrow_mut()
-            .admits(topic, &gateway.data.producers),
+    let append = |(topic, accepted): (TopicId, Accepted), slot| Append {
+        may_add_producer: gateway.data.producers.admits(topic),
+        follows_unconfirmed: accepted.follows_unconfirmed,
         transaction: transaction
-            .filter(|_| batch.header.is_transactional())
+            .filter(|_| accepted.batch.header.is_transactional())
             .cloned(),
-        batch,
+        batch: accepted.batch,
         acks,
         current_epoch: None,
         deadline,

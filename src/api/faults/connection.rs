@@ -3,16 +3,19 @@
 use std::cell::OnceCell;
 use std::future::ready;
 use std::net::SocketAddr;
+use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
 use super::single_topic::{self, Topic};
 use super::{NodeFaults, error_responses};
+use crate::connection::Connection;
 use milena_metadata::Image;
 use milena_net::{LocalBoxFuture, Reply};
 use milena_wire::model::ErrorCode;
-use milena_wire::protocol::parse_request;
+use milena_wire::protocol::produce::ProduceRequest;
+use milena_wire::protocol::{RequestHead, api_key, parse_request};
 
 /// The faults of one accepted connection.
 #[derive(Debug)]
@@ -52,6 +55,7 @@ impl ConnectionFaults {
         &self,
         frame: Bytes,
         image: Arc<Image>,
+        connection: Rc<Connection>,
         handle: impl FnOnce(Bytes) -> LocalBoxFuture<'static, Reply> + 'static,
     ) -> LocalBoxFuture<'static, Reply> {
         if !self.is_client() {
@@ -62,10 +66,10 @@ impl ConnectionFaults {
             let node = node.clone();
             Box::pin(async move {
                 node.reachable(None).await;
-                handle_or_fail(&node, &image, frame, Vec::new(), handle).await
+                handle_or_fail(&node, &image, &connection, frame, Vec::new(), handle).await
             })
         } else {
-            handle_or_fail(&node, &image, frame, Vec::new(), handle)
+            handle_or_fail(&node, &image, &connection, frame, Vec::new(), handle)
         };
         Box::pin(async move {
             let reply = reply.await;
@@ -76,10 +80,21 @@ impl ConnectionFaults {
     }
 }
 
+/// As after a real error, later batches must not overtake those of a failed Produce request.
+fn note_rejected_batches(connection: &Connection, head: &RequestHead, error: ErrorCode) {
+    if head.api_key == api_key::PRODUCE
+        && let Ok(request) = ProduceRequest::decode(head.body.clone(), head.api_version)
+    {
+        let mut pipeline = connection.pipeline.borrow_mut();
+        pipeline.reject(head.correlation_id, &request, error);
+    }
+}
+
 /// `failed_topics` have already failed in this request, which may have further failures.
 fn handle_or_fail(
     node: &NodeFaults,
     image: &Image,
+    connection: &Connection,
     frame: Bytes,
     mut failed_topics: Vec<String>,
     handle: impl FnOnce(Bytes) -> LocalBoxFuture<'static, Reply>,
@@ -117,10 +132,13 @@ fn handle_or_fail(
     };
     // Closing the connection fails all topics of the request.
     let divided = divided.filter(|_| failure.error != ErrorCode::NetworkException);
-    let failed = match (failure.error, &divided) {
-        (ErrorCode::NetworkException, _) => error_responses::close(),
-        (error, Some((_, parts))) => error_responses::reply(parts.own.clone(), error),
-        (error, None) => error_responses::reply(head.clone(), error),
+    let failing = divided.as_ref().map_or(&head, |(_, parts)| &parts.own);
+    if !failure.is_applied {
+        note_rejected_batches(connection, failing, failure.error);
+    }
+    let failed = match failure.error {
+        ErrorCode::NetworkException => error_responses::close(),
+        error => error_responses::reply(failing.clone(), error),
     };
     let others = divided.and_then(|(topic, parts)| Some((topic, parts.others?)));
     let (topic, others) = others.unzip();
@@ -131,7 +149,7 @@ fn handle_or_fail(
         .map(|rest| match &topic {
             Some(topic) => {
                 failed_topics.push(topic.name.clone());
-                handle_or_fail(node, image, rest, failed_topics, handle)
+                handle_or_fail(node, image, connection, rest, failed_topics, handle)
             }
             None => handle(rest),
         });

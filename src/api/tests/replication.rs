@@ -170,6 +170,7 @@ impl Cluster {
             acks: Acks::All,
             current_epoch: None,
             may_add_producer: true,
+            follows_unconfirmed: false,
             deadline: self.controller.clock.now() + TIMEOUT,
             slot: slots.pop().unwrap(),
         };

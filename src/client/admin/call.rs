@@ -14,7 +14,6 @@ use tokio::time::Instant;
 use super::Each;
 use crate::ClientError;
 use crate::cluster::{Cluster, CoordinatorType, Purpose, Topics, failure, send_with_versions};
-use crate::error::is_retriable;
 use milena_net::connector::{CallError, Connector};
 use milena_wire::CollectTree as _;
 use milena_wire::model::{BrokerId, ErrorCode, TopicPartition};
@@ -278,7 +277,7 @@ impl Call {
                 let should_retry = result.as_ref().err().and_then(ClientError::code);
                 let should_retry = should_retry.is_some_and(|code| match code {
                     ErrorCode::UnknownTopicOrPartition => Instant::now() < grace_end,
-                    code => is_retriable(code),
+                    code => code.is_retriable(),
                 }) || matches!(result, Err(ClientError::Unreachable(_)));
                 if !should_retry {
                     pending.remove(&partition);

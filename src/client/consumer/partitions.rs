@@ -629,7 +629,7 @@ impl Partitions {
                 let cause = "the broker reports that they are corrupt";
                 Outcome::Fail(corrupt_records(partition, requested.offset, &cause))
             }
-            code if crate::error::is_retriable(code) => {
+            code if code.is_retriable() => {
                 assigned.not_before = not_before;
                 Outcome::Moved(partition.clone(), response.current_leader)
             }

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use super::outcome::Written;
 use crate::ClientError;
-use crate::error::is_retriable;
 use milena_wire::model::{ErrorCode, Offset, Timestamp};
 
 /// The retry and idempotence settings shared by all partitions.
@@ -104,7 +103,7 @@ pub(super) fn classify(attempt: AttemptResult, is_first: bool, policy: &SendPoli
             Verdict::RetryUncertain(uncertain(code, message))
         }
         UnknownServerError => Verdict::Done(Err(uncertain(code, message))),
-        _ if is_retriable(code) => Verdict::Retry(refused()),
+        _ if code.is_retriable() => Verdict::Retry(refused()),
         _ => Verdict::Done(Err(refused())),
     }
 }

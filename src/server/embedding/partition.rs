@@ -129,6 +129,7 @@ impl PartitionHandle {
             acks: Acks::All,
             current_epoch: None,
             may_add_producer: true,
+            follows_unconfirmed: false,
             deadline,
             slot,
         });

@@ -95,6 +95,7 @@ impl AppendError {
             WriteError::Log(error) => AppendError::Refused(error.to_string()),
             WriteError::NotInTransaction(error) => AppendError::Refused(error.to_string()),
             error @ (WriteError::ProducerStateFull
+            | WriteError::EarlierBatchMissing
             | WriteError::ReadOnlyMirror
             | WriteError::BeingPromoted) => AppendError::Refused(error.to_string()),
             WriteError::Ended(_) => AppendError::Undecided,

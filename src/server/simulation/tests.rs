@@ -40,6 +40,7 @@ mod month;
 mod moved_node;
 mod nemesis;
 mod overload;
+mod pipelining;
 mod plan;
 mod problems;
 mod producers;

@@ -185,6 +185,44 @@ impl ErrorCode {
     pub fn is_error(self) -> bool {
         self != ErrorCode::None
     }
+
+    /// Whether the error is transient, so that clients send the request again.
+    #[doc(hidden)]
+    pub fn is_retriable(self) -> bool {
+        use ErrorCode::*;
+        matches!(
+            self,
+            CorruptMessage
+                | UnknownTopicOrPartition
+                | LeaderNotAvailable
+                | NotLeaderOrFollower
+                | RequestTimedOut
+                | BrokerNotAvailable
+                | ReplicaNotAvailable
+                | NetworkException
+                | CoordinatorLoadInProgress
+                | CoordinatorNotAvailable
+                | NotCoordinator
+                | NotEnoughReplicas
+                | NotEnoughReplicasAfterAppend
+                | NotController
+                | ConcurrentTransactions
+                | KafkaStorageError
+                | FetchSessionIdNotFound
+                | InvalidFetchSessionEpoch
+                | ListenerNotFound
+                | FencedLeaderEpoch
+                | UnknownLeaderEpoch
+                | OffsetNotAvailable
+                | PreferredLeaderNotAvailable
+                | EligibleLeadersNotAvailable
+                | UnstableOffsetCommit
+                | ThrottlingQuotaExceeded
+                | UnknownTopicId
+                | InconsistentTopicId
+                | FetchSessionTopicIdError
+        )
+    }
 }
 
 impl fmt::Display for ErrorCode {

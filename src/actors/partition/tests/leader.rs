@@ -88,6 +88,7 @@ async fn a_log_rejects_a_batch_accepted_in_another_epoch() {
                 acks: Acks::Appended,
                 current_epoch: None,
                 may_add_producer: true,
+                follows_unconfirmed: false,
                 deadline: fixture.clock.now() + Duration::from_secs(1),
                 slot: slots.pop().unwrap(),
             },

@@ -32,6 +32,7 @@ async fn send(fixture: &Fixture, version: i8, sequence: i32) -> Gathered<AppendR
         acks: Acks::All,
         current_epoch: None,
         may_add_producer: true,
+        follows_unconfirmed: false,
         deadline: fixture.clock.now() + Duration::from_secs(30),
         slot: slots.pop().unwrap(),
     };

@@ -41,6 +41,7 @@ pub(super) struct Admission<'a> {
     pub(super) gateway: &'a Gateway,
     pub(super) context: &'a RequestContext,
     pub(super) has_valid_acks: bool,
+    pub(super) correlation_id: i32,
     pub(super) api_version: i16,
     /// Whether the request has a transactional id, or the error from authorizing it.
     pub(super) in_transaction: Result<bool, ErrorCode>,
@@ -56,12 +57,20 @@ struct Batch {
     record_bytes_max: usize,
     record_errors_max: usize,
     in_transaction: bool,
+    follows_unconfirmed: bool,
     schemas: Option<Arc<schema_ids::Rules>>,
+}
+
+/// A batch that may be sent to its partition.
+pub(super) struct Accepted {
+    pub(super) batch: ValidBatch,
+    /// Whether it follows a batch that the log may lack.
+    pub(super) follows_unconfirmed: bool,
 }
 
 /// The result of a validation.
 pub(super) struct Validated {
-    pub(super) valid: Vec<(PartitionKey, ValidBatch)>,
+    pub(super) valid: Vec<(PartitionKey, Accepted)>,
     /// For each partition in request order: its error, or `None` if its batch is valid.
     pub(super) rejections: Vec<Option<PartitionResult>>,
     /// The index in `valid` of each batch that was rewritten, and the batch as it was received.
@@ -109,19 +118,11 @@ impl Validated {
         });
     }
 
-    /// Whether the client will send a rejected batch again.
-    pub(super) fn defers_batch(&self) -> bool {
-        self.rejections
-            .iter()
-            .flatten()
-            .any(|it| it.error_code == ErrorCode::NotEnoughReplicas)
-    }
-
     /// Passes `memory` to the rewritten batches, which hold it until the logs drop them. Like the
     /// memory of a frame, it does not wait for replicas.
     fn charge(&mut self, mut memory: Reserved) {
         for (index, source) in self.sources.drain(..) {
-            memory.pass_to(&mut self.valid[index].1.bytes, source);
+            memory.pass_to(&mut self.valid[index].1.batch.bytes, source);
         }
     }
 }
@@ -130,6 +131,7 @@ impl Admission<'_> {
     pub(super) fn take_batches(&self, request: &mut ProduceRequest) -> Batches {
         let image = self.gateway.image.load();
         let data = &self.gateway.data;
+        let mut pipeline = self.context.connection.pipeline.borrow_mut();
         let mut records = Vec::from_iter(request.take_records()).into_iter();
         let mut batches = Vec::with_capacity(records.len());
         let record_errors_max = RECORD_ERRORS_MAX.div_ceil(records.len().max(1));
@@ -149,6 +151,9 @@ impl Admission<'_> {
                     .iter()
                     .zip(&mut records)
                     .map(|(partition, bytes)| {
+                        let bytes = bytes.unwrap_or_default();
+                        let follows_unconfirmed =
+                            pipeline.enter(self.correlation_id, (key, partition.index), &bytes);
                         let failed = |(error, current_leader)| PartitionResult {
                             current_leader,
                             ..PartitionResult::failed(partition.index, error, None)
@@ -159,11 +164,12 @@ impl Admission<'_> {
                             .map_err(failed)?;
                         Ok(Batch {
                             key: (topic.id, partition.index),
-                            bytes: bytes.unwrap_or_default(),
+                            bytes,
                             rules,
                             record_bytes_max,
                             record_errors_max,
                             in_transaction: self.in_transaction == Ok(true),
+                            follows_unconfirmed,
                             schemas,
                         })
                     }),
@@ -248,8 +254,8 @@ impl Batches {
         let verdicts = schema_ids::check(gateway.registry.as_deref(), &validated.schema_uses).await;
         // Other batches may have been appended meanwhile, with later times.
         let now = data.majority_time.stamp(data.clock);
-        for (_, batch) in &mut validated.valid {
-            batch.renew_log_append_time(now);
+        for (_, accepted) in &mut validated.valid {
+            accepted.batch.renew_log_append_time(now);
         }
         validated.charge(memory);
         validated.reject(verdicts);
@@ -312,7 +318,11 @@ impl Batches {
                     sources.push((valid.len(), batch.bytes.clone()));
                     growth += stored.bytes.len().saturating_sub(batch.bytes.len());
                 }
-                valid.push((batch.key, stored));
+                let accepted = Accepted {
+                    batch: stored,
+                    follows_unconfirmed: batch.follows_unconfirmed,
+                };
+                valid.push((batch.key, accepted));
                 Ok(())
             });
             rejections.push(result.err());

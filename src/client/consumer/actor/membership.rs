@@ -94,7 +94,7 @@ impl ConsumerActor {
         }
         let refusals = self.topics.iter().filter_map(|name| {
             let error = view.topics.get(&**name)?.error;
-            let is_fatal = error.is_error() && !crate::error::is_retriable(error);
+            let is_fatal = error.is_error() && !error.is_retriable();
             is_fatal.then(|| ClientError::Refused {
                 code: error,
                 message: Some(format!("{name}: {}", error.message())),
@@ -106,7 +106,7 @@ impl ConsumerActor {
         // Refresh again soon if a subscribed topic does not exist yet.
         let exists = |name: &Arc<str>| {
             let topic = view.topics.get(&**name);
-            topic.is_some_and(|topic| !crate::error::is_retriable(topic.error))
+            topic.is_some_and(|topic| !topic.error.is_retriable())
         };
         self.metadata.is_stale |= !self.topics.iter().all(exists);
         if let Some(member) = &mut self.member {

@@ -380,6 +380,7 @@ impl Fixture {
             acks,
             current_epoch: None,
             may_add_producer: true,
+            follows_unconfirmed: false,
             deadline: self.clock.now() + timeout,
             slot: slots.pop().unwrap(),
         };
