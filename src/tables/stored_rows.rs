@@ -210,15 +210,15 @@ impl Table<'_> {
         let may_have = |group: &_| may_have(&Extent::new(&digester, &|id| bounds(group, id)));
         let mut groups =
             RowGroups::open(&self.lake.warehouse, url, file.file_size_in_bytes).await?;
+        let mut rows_left = file.record_count;
         while let Some(group) = groups.next(&may_have).await? {
             // The search takes time for each row that the footer claims.
-            if group.rows() > file.record_count {
-                return Err(TableError::Invalid(format!(
-                    "its footer has {} rows in one row group, but its manifest has {} in all",
-                    group.rows(),
-                    file.record_count
-                )));
-            }
+            rows_left = rows_left.checked_sub(group.rows()).ok_or_else(|| {
+                let rows = file.record_count;
+                TableError::Invalid(format!(
+                    "its footer has more rows than the {rows} in its manifest"
+                ))
+            })?;
             let mut selection = Selection {
                 is_own: self.written_at(url).is_some(),
                 digester: &digester,

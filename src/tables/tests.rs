@@ -254,7 +254,7 @@ async fn a_file_with_more_rows_than_its_manifest_is_unreadable() {
         .await
         .unwrap();
     let error = table.visit_places(&mut drop).await.unwrap_err().to_string();
-    assert!(error.contains("its footer has 3 rows"), "{error}");
+    assert!(error.contains("more rows than the 2 in"), "{error}");
 }
 
 #[tokio::test(start_paused = true)]
