@@ -18,6 +18,7 @@ use super::cold_read_limits::ColdReadLimits;
 use super::fetch_session::FetchSessions;
 use super::growth_memory::GrowthMemory;
 use super::known_bounds::KnownBounds;
+use crate::data::produce::pipeline::RejectedBatches;
 use crate::description_turns::DescriptionTurns;
 use crate::transactions::write_txn_markers::MarkerTimeouts;
 use milena_actors::partition::host::PartitionRouter;
@@ -128,6 +129,7 @@ pub struct DataPath {
     pub cold_reads: ColdReadLimits,
     /// The memory of the producer state of all partitions.
     pub producers: Arc<ProducerMemory>,
+    pub(crate) rejected_batches: RejectedBatches,
     /// The index of this arbiter among the data threads.
     pub thread: usize,
     pub loads: ThreadLoads,
@@ -147,6 +149,7 @@ impl DataPath {
             sessions: RefCell::new(sessions),
             bounds: RefCell::default(),
             marker_timeouts: MarkerTimeouts::default(),
+            rejected_batches: RejectedBatches::default(),
             producer_ids: ProducerIds::default(),
             random,
             coordinator_warnings: RateLimitedWarnings::new("milena::api", Duration::from_secs(60)),

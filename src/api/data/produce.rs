@@ -173,7 +173,8 @@ async fn respond(
     let codes = results.iter().map(|result| result.error_code);
     gateway.outcomes.count_errors("Produce", codes.clone());
     let pipeline = &context.connection.pipeline;
-    (pipeline.borrow_mut()).complete(correlation_id, &request, codes);
+    let rejected = &gateway.data.rejected_batches;
+    (pipeline.borrow_mut()).complete(correlation_id, &request, codes, rejected);
     if acks == 0 {
         return complete_without_response(&results);
     }
@@ -189,7 +190,7 @@ async fn respond(
         context.throttle_time_ms(gateway.data.clock),
     )
     .unwrap_or_else(|error| Reply::Close(format!("cannot encode the Produce response: {error}")));
-    match (reply, pipeline.borrow().excess()) {
+    match (reply, pipeline.borrow().excess(rejected)) {
         (Reply::Respond(response), Some(reason)) => Reply::RespondAndClose(response, reason),
         (reply, _) => reply,
     }

@@ -8,40 +8,60 @@
 //! Invariant: a batch is remembered from its arrival until a later batch for its partition arrives,
 //! or until a result after which the client has nothing to send again.
 
+use std::cmp::Ordering;
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::sync::Arc;
 
 use milena_wire::model::{ErrorCode, ProducerEpoch, ProducerId};
 use milena_wire::protocol::TopicKey;
 use milena_wire::protocol::produce::ProduceRequest;
 use milena_wire::record::BatchHeader;
 
-/// A connection with more rejected batches is closed. Its client then starts with the oldest ones.
-const REJECTED_MAX: usize = 256;
+/// The rejected batches that the connections of one thread may remember, at about 80 bytes each.
+const REJECTED_PER_THREAD_MAX: usize = 1 << 16;
+/// Beyond that, a connection with more of them is closed. Its client then starts with the oldest.
+const REJECTED_PER_CONNECTION_MAX: usize = 256;
+
+/// Counts the rejected batches of a thread's connections, each of which holds a clone.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct RejectedBatches(Arc<()>);
+
+impl RejectedBatches {
+    fn are_too_many(&self) -> bool {
+        Arc::strong_count(&self.0) - 1 > REJECTED_PER_THREAD_MAX
+    }
+}
 
 /// The latest unconfirmed batch for each partition.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Pipeline {
     /// By a hash of the topic and partition, because clients choose the length of a topic's name.
     batches: BTreeMap<u64, Unconfirmed>,
-    rejected: usize,
 }
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 struct Unconfirmed {
-    producer: (ProducerId, ProducerEpoch),
+    producer_id: ProducerId,
+    producer_epoch: ProducerEpoch,
     sequence: i32,
     follows_unconfirmed: bool,
-    /// The request that awaits its result, or `None` if it was rejected.
-    correlation_id: Option<i32>,
+    correlation_id: i32,
+    /// `None` while the batch is in flight.
+    rejection: Option<RejectedBatches>,
 }
 
 impl Unconfirmed {
-    /// Sequences wrap from `i32::MAX` to 0.
     fn precedes(&self, later: &BatchHeader) -> bool {
+        // Sequences wrap from `i32::MAX` to 0.
         let distance = later.base_sequence.wrapping_sub(self.sequence) & i32::MAX;
-        self.producer == (later.producer_id, later.producer_epoch)
-            && (1..i32::MAX / 2).contains(&distance)
+        self.producer_id == later.producer_id
+            && match later.producer_epoch.0.cmp(&self.producer_epoch.0) {
+                Ordering::Less => false,
+                Ordering::Equal => (1..i32::MAX / 2).contains(&distance),
+                // Java gives its batches in flight the first sequences of a new epoch.
+                Ordering::Greater => later.base_sequence > 0,
+            }
     }
 
     /// Whether the client may send this batch, or an earlier one, again after this result.
@@ -72,16 +92,15 @@ impl Pipeline {
             return false;
         };
         let entry = self.batches.entry(key_of(topic, index));
-        let mut follows_unconfirmed = false;
-        if let Entry::Occupied(earlier) = &entry {
-            follows_unconfirmed = earlier.get().precedes(&header);
-            self.rejected -= usize::from(earlier.get().correlation_id.is_none());
-        }
+        let follows_unconfirmed =
+            matches!(&entry, Entry::Occupied(earlier) if earlier.get().precedes(&header));
         entry.insert_entry(Unconfirmed {
-            producer: (header.producer_id, header.producer_epoch),
+            producer_id: header.producer_id,
+            producer_epoch: header.producer_epoch,
             sequence: header.base_sequence,
             follows_unconfirmed,
-            correlation_id: Some(correlation_id),
+            correlation_id,
+            rejection: None,
         });
         follows_unconfirmed
     }
@@ -92,6 +111,7 @@ impl Pipeline {
         correlation_id: i32,
         request: &ProduceRequest,
         codes: impl Iterator<Item = ErrorCode>,
+        rejected: &RejectedBatches,
     ) {
         if self.batches.is_empty() {
             return;
@@ -103,19 +123,18 @@ impl Pipeline {
             let Entry::Occupied(mut batch) = self.batches.entry(key) else {
                 continue;
             };
-            if batch.get().correlation_id != Some(correlation_id) {
+            if batch.get().correlation_id != correlation_id {
                 continue;
             }
             if batch.get().expects_retry(code) {
-                batch.get_mut().correlation_id = None;
-                self.rejected += 1;
+                batch.get_mut().rejection = Some(rejected.clone());
             } else {
                 batch.remove();
             }
         }
     }
 
-    /// Records a request that has failed as a whole, before its handler.
+    /// Records a request that a test has failed before its handler. No limit applies to that.
     pub(crate) fn reject(
         &mut self,
         correlation_id: i32,
@@ -128,14 +147,16 @@ impl Pipeline {
                 self.enter(correlation_id, (topic, data.index), bytes);
             }
         }
-        self.complete(correlation_id, request, std::iter::repeat(code));
+        let codes = std::iter::repeat(code);
+        self.complete(correlation_id, request, codes, &RejectedBatches::default());
     }
 
     /// Returns the reason to close the connection, if it remembers too many batches.
-    pub(super) fn excess(&self) -> Option<String> {
-        (self.rejected > REJECTED_MAX).then(|| {
+    pub(super) fn excess(&self, rejected: &RejectedBatches) -> Option<String> {
+        let own = self.batches.values().flat_map(|batch| &batch.rejection);
+        (rejected.are_too_many() && own.count() > REJECTED_PER_CONNECTION_MAX).then(|| {
             format!(
-                "its writes to more than {REJECTED_MAX} partitions were rejected; it can reconnect and retry"
+                "its writes to more than {REJECTED_PER_CONNECTION_MAX} partitions were rejected, and the broker has no memory for more; it can reconnect and retry"
             )
         })
     }

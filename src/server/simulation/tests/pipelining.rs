@@ -21,6 +21,7 @@ struct Producer {
     simulation: Simulation,
     connector: Connector,
     topic: TopicId,
+    epoch: ProducerEpoch,
 }
 
 impl Producer {
@@ -29,6 +30,7 @@ impl Producer {
             simulation: scenario.simulation.clone(),
             connector: scenario.connect(broker, 9092),
             topic: scenario.broker(1).image().topic("letters").unwrap().id,
+            epoch: ProducerEpoch(0),
         }
     }
 
@@ -38,7 +40,7 @@ impl Producer {
         partitions: impl Iterator<Item = i32>,
         (sequence, bytes): (i32, usize),
     ) -> Result<ErrorCode, CallError> {
-        let mut batch = BatchBuilder::new().producer(ProducerId(7), ProducerEpoch(0), sequence);
+        let mut batch = BatchBuilder::new().producer(ProducerId(7), self.epoch, sequence);
         batch.append(self.simulation.now(), None, Some(&vec![0; bytes]), &[]);
         let batch = batch.build().unwrap();
         let partitions = partitions.map(|index| {
@@ -136,18 +138,34 @@ fn a_gap_is_final_if_the_producer_does_not_repeat_the_rejected_batch() {
 }
 
 #[test]
-fn a_connection_with_very_many_rejected_batches_is_closed() {
+fn a_batch_of_a_new_epoch_does_not_overtake_a_rejected_one_that_the_client_has_renumbered() {
     Simulation::run(4, async |simulation| {
         let scenario = with_replicas(&simulation, &[1]).await;
+        let mut producer = Producer::new(&scenario, 1);
+        assert_eq!(
+            producer.write([(0, 4 * LARGE), (1, SMALL)]).await,
+            [ErrorCode::MessageTooLarge, NotEnoughReplicas]
+        );
+        producer.epoch = ProducerEpoch(1);
+        assert_eq!(producer.write([(1, SMALL)]).await, [NotEnoughReplicas]);
+        assert_eq!(producer.write([(0, SMALL), (1, SMALL)]).await, [STORED; 2]);
+    });
+}
+
+#[test]
+fn a_connection_is_closed_only_if_the_broker_remembers_too_many_rejected_batches() {
+    Simulation::run(5, async |simulation| {
+        let scenario = with_replicas(&simulation, &[1]).await;
         let producer = Producer::new(&scenario, 1);
-        // The second request of each pair fails if the first one closes the connection.
-        for (partitions, stays_open) in [(1..257, true), (1..257, true), (257..258, false)] {
+        for (count, stays_open) in [(1_000, true), (66_000, false), (1_000, true)] {
+            // The second request fails if the first one closes the connection.
             let (first, second) = tokio::join!(
-                producer.write_to(partitions, (0, SMALL)),
+                producer.write_to(1..=count, (0, SMALL)),
                 producer.write_to(0..1, (0, SMALL)),
             );
             assert_eq!(first.unwrap(), ErrorCode::UnknownTopicOrPartition);
             assert_eq!(second.is_ok(), stays_open, "{second:?}");
+            scenario.pass_seconds(5).await;
         }
     });
 }
