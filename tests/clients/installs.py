@@ -23,7 +23,8 @@ PYTHON_PACKAGES = ["confluent-kafka==2.17.0", "kafka-python==3.0.13", "aiokafka=
 TABLE_PACKAGES = [PYTHON_PACKAGES[0], "pyiceberg[pyarrow]==0.12.0", "fastavro==1.16.0", "grpcio-tools==1.86.1", "pytz==2026.6",
                   *(f"{name}==2.0.0" for name in ("duckdb", "duckdb-extensions", "duckdb-extension-avro", "duckdb-extension-httpfs",
                                                   "duckdb-extension-iceberg"))]
-HTTP_PACKAGES = [PYTHON_PACKAGES[0], "kafka-bridge-client==0.7.1", "kafka-mcp==2.4.4", "schemathesis==4.32.5"]
+# kafka-mcp imports a module that later releases of scion-sdk lack.
+HTTP_PACKAGES = [PYTHON_PACKAGES[0], "kafka-bridge-client==0.7.1", "kafka-mcp==2.4.4", "scion-sdk==0.5.8", "schemathesis==4.32.5"]
 KAFKAJS = "2.2.4"
 
 # Server settings that suites need; all others keep their defaults. {data} expands to the server's DATA_DIR.
