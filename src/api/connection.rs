@@ -66,6 +66,7 @@ pub struct Connection {
     is_node: Cell<bool>,
     /// Whether the request in flight may wait for long.
     pub(super) is_waiting: Cell<bool>,
+    /// The idempotent batches that later ones must not overtake.
     pub(super) pipeline: RefCell<Pipeline>,
     pub(super) version_offer: VersionOffer,
     /// Whether a compute thread has the batches of a Produce request, which no other may overtake.

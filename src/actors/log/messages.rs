@@ -45,6 +45,7 @@ impl AppendToLog {
     pub(super) fn check_first_sequence(&self, log: &Log) -> Result<(), SequenceError> {
         let header = &self.append.batch.header;
         let is_unknown = || log.producers().get(header.producer_id).is_none();
+        // An unknown producer must start with its unconfirmed batch, whose sequence is lower.
         let previous = || header.base_sequence.saturating_sub(1);
         let sequence_max =
             (self.append.follows_unconfirmed.then(previous)).or(self.first_sequence_max);

@@ -20,10 +20,12 @@ use milena_wire::record::BatchHeader;
 
 /// The rejected batches that the connections of one thread may remember, at about 80 bytes each.
 const REJECTED_PER_THREAD_MAX: usize = 1 << 16;
-/// Beyond that, a connection with more of them is closed. Its client then starts with the oldest.
+/// While a thread exceeds its limit, a connection with more rejected batches than this is closed.
+/// Its client then sends them again in order.
 const REJECTED_PER_CONNECTION_MAX: usize = 256;
 
-/// Counts the rejected batches of a thread's connections, each of which holds a clone.
+/// Counts the rejected batches of a thread's connections. Each batch holds a clone, so the count
+/// also falls when a connection closes.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct RejectedBatches(Arc<()>);
 
@@ -52,6 +54,7 @@ struct Unconfirmed {
 }
 
 impl Unconfirmed {
+    /// Whether the producer expects this batch to be stored before `later`.
     fn precedes(&self, later: &BatchHeader) -> bool {
         // Sequences wrap from `i32::MAX` to 0.
         let distance = later.base_sequence.wrapping_sub(self.sequence) & i32::MAX;
